@@ -108,7 +108,8 @@ pub fn compare_digests(stored: &[u8], computed: &[u8]) -> Result<(), DigestMisma
 impl FileBytes for DatabaseFile {
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, String> {
         let read = if let Some(key) = &self.key {
-            sealed_file::read(key, &self.file, self.file_bytes, offset, bytes)
+            let fill = |buffer: &mut [u8], at: u64| self.file.read_exact_at(buffer, at);
+            sealed_file::read(key, fill, self.file_bytes, offset, bytes)
         } else {
             let mut read = vec![0; bytes];
             self.file.read_exact_at(&mut read, offset).map(|()| read)

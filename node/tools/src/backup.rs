@@ -24,6 +24,7 @@ mod metrics;
 mod mirror;
 mod recorder;
 mod snapshots;
+mod stored_snapshot;
 mod uploads;
 mod verification;
 pub mod working_copy;
@@ -41,7 +42,7 @@ use anyhow::{Context as _, Result};
 use bucket::Bucket;
 use clap::Args;
 use metrics::{Progress, Task};
-use mirror::Mirror;
+use mirror::{Mirror, Skipped};
 use quorate_config::flags::parse_duration;
 use quorate_core::types::{ClusterId, Revision, WallMs};
 use quorate_etcd::Confirmation;
@@ -139,6 +140,8 @@ struct Backup<'a> {
     progress: RefCell<Progress>,
     /// `None` without a bucket.
     backlog: Option<Backlog>,
+    /// The size of the continued snapshot, if only the bucket has it.
+    skipped_snapshot_bytes: u64,
     /// The position in `--endpoints` of the member that sent the last snapshot.
     source: Cell<usize>,
     /// `None` until the first answer, in a new backup.
@@ -167,14 +170,22 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
     let mut continued = histories
         .last()
         .filter(|last| !options.once && cluster == saved && last.is_encrypted() == key_file.is_some());
+    let mut skipped: Option<Skipped> = None;
     if let Some(mirror) = &mut mirror {
         mirror.claim().await?;
-        if continued.is_some() {
-            mirror.fetch_newest(History::is_database).await?;
+        // Other processes need all data for `admit_again`.
+        if let Some(history) = continued.filter(|_| options.for_member.is_some()) {
+            skipped = Box::pin(mirror.skip_newest(history)).await?;
+        }
+        if continued.is_some() && skipped.is_none() {
+            mirror.fetch_newest().await?;
         }
         continued = continued.filter(|_| !mirror.is_damaged);
     }
-    let recorder = continued.map(Recorder::resume).transpose()?.unwrap_or_default();
+    let skipped = skipped.unwrap_or_default();
+    let skipped_snapshot_bytes = skipped.snapshot_bytes;
+    let recorder =
+        continued.map(|history| Recorder::resume(history, skipped)).transpose()?.unwrap_or_default();
     let progress = Progress::of(&histories);
     let backup = Backup {
         client,
@@ -183,6 +194,7 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         recorder: recorder.into(),
         progress: progress.into(),
         backlog: mirror.is_some().then(Backlog::default),
+        skipped_snapshot_bytes,
         source: Cell::new(0),
         cluster: Cell::new(cluster),
         following: Cell::new(None),

@@ -8,11 +8,14 @@ use harness::{
     prelude::*,
     secured::prepare_peers,
     users::{self, FAST_LOGINS, PASSWORD},
+    wait::assert_within,
 };
 use proxy::Fault;
 use std::{fs, path::PathBuf, process::Command};
 
 const URL: &str = "s3://backups/one";
+/// The age of the oldest write that a bucket may lack.
+const LOSS_MAX: Duration = Duration::from_secs(5);
 const USERS: &str = r#"{"identities": [
     {"name": "writer", "credentials": [{"accessKey": "writer", "secretKey": "secret"}], "actions": ["Admin"]},
     {"name": "reader", "credentials": [{"accessKey": "reader", "secretKey": "secret"}], "actions": ["Read", "List"]}
@@ -93,7 +96,7 @@ async fn a_cluster_survives_the_loss_of_all_disks() -> Result<()> {
         set(&cluster, &format!("large-{number}"), &"x".repeat(1 << 20)).await?;
     }
     wait_saved_by(&cluster).await?;
-    for _ in 0..sized(1, 10) {
+    for _ in 0..sized(0, 10) {
         cluster.kill_leader().await?;
         cluster.start_all().await?;
         set(&cluster, "k", "after a new leader").await?;
@@ -107,15 +110,33 @@ async fn a_cluster_survives_the_loss_of_all_disks() -> Result<()> {
     s3.process.pause()?;
     set(&cluster, "k", "without the bucket").await?;
     s3.process.resume()?;
-    users::enable(&cluster).await?;
-    wait_saved_by(&cluster).await?;
-    if sized(false, true) {
-        // The claim is this duration: no older write is lost.
-        cluster.login("root", PASSWORD).await?.set("last", "saved").await?;
-        tokio::time::sleep(Duration::from_secs(5)).await;
-    }
+    let (leader, follower) = cluster.roles().await?;
+    let root = users::enable(&cluster).await?;
 
+    // A client writes its clock until all disks are lost, soon after a new leader has taken over.
+    let (writer, began) = (cluster.members[follower].client.with_token(&root).reconnected(), Instant::now());
+    let load = Load::start(Pace::Clients(1, Duration::from_millis(10)), async move |_, _| {
+        writer.set("clock", &began.elapsed().as_micros().to_string()).await?;
+        Ok(())
+    });
+    load.progress(1).await?;
+    wait_saved_by(&cluster).await?;
+    cluster.members[leader].kill()?;
+    let leader_lost = began.elapsed();
+    load.progress(2).await?;
+    if sized(true, false) {
+        wait_saved_by(&cluster).await?;
+    } else {
+        // Just too long for a new leader that has saved nothing.
+        tokio::time::sleep(LOSS_MAX.saturating_sub(began.elapsed() - leader_lost)).await;
+    }
+    for (_, member) in cluster.running() {
+        assert!(!member.log_text()?.contains("downloading the whole snapshot"));
+    }
+    let all_lost = began.elapsed();
     wipe(&mut cluster)?;
+    drop(load);
+
     cluster.members.iter_mut().for_each(|member| member.set("--restore-from", URL));
     // The third member starts after the others have continued the backup.
     cluster.members[..2].iter_mut().try_for_each(Member::spawn)?;
@@ -124,9 +145,13 @@ async fn a_cluster_survives_the_loss_of_all_disks() -> Result<()> {
     for member in &cluster.members {
         let read = async || {
             let root = member.client.login("root", PASSWORD).await?;
-            Ok(Some([root.value("k").await?, root.value("last").await?]))
+            Ok(Some([root.value("k").await?, root.value("clock").await?]))
         };
-        assert_eq!(eventually("root reads", read).await?, ["without the bucket", sized("", "saved")]);
+        let [value, clock] = eventually("root reads", read).await?;
+        assert_eq!(value, "without the bucket");
+        let saved = Duration::from_micros(clock.parse()?);
+        assert!(saved > leader_lost, "the new leader has saved no write");
+        assert_within("all disks were lost", all_lost.saturating_sub(saved), LOSS_MAX);
     }
 
     let member = &mut cluster.members[2];

@@ -4,7 +4,7 @@
 use super::{DataKey, OVERHEAD_BYTES};
 use quorate_core::wal::Cipher as _;
 use quorate_etcd::PAGE_BYTES;
-use std::{fs::File, io, os::unix::fs::FileExt as _};
+use std::io;
 
 /// Plain bytes in each block but the last.
 pub const BLOCK_BYTES: usize = PAGE_BYTES;
@@ -28,11 +28,17 @@ pub const fn plain_bytes(file_bytes: u64) -> u64 {
     file_bytes.saturating_sub(file_bytes.div_ceil(SEALED_BYTES as u64) * OVERHEAD_BYTES as u64)
 }
 
-/// Reads `bytes` plain bytes from the plain `offset` on.
+/// Reads `bytes` plain bytes from the plain `offset` on. `fill` reads sealed bytes at an offset of the file.
 ///
 /// # Errors
 /// The file is too short or was changed, or the disk fails.
-pub fn read(key: &DataKey, file: &File, file_bytes: u64, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
+pub fn read(
+    key: &DataKey,
+    fill: impl FnOnce(&mut [u8], u64) -> io::Result<()>,
+    file_bytes: u64,
+    offset: u64,
+    bytes: usize,
+) -> io::Result<Vec<u8>> {
     if offset.saturating_add(bytes as u64) > plain_bytes(file_bytes) {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
@@ -40,7 +46,7 @@ pub fn read(key: &DataKey, file: &File, file_bytes: u64, offset: u64, bytes: usi
     let start = first * SEALED_BYTES as u64;
     let left = usize::try_from(file_bytes - start).unwrap_or(usize::MAX);
     let mut sealed = vec![0; left.min((skipped + bytes).div_ceil(BLOCK_BYTES) * SEALED_BYTES)];
-    file.read_exact_at(&mut sealed, start)?;
+    fill(&mut sealed, start)?;
     let mut plain = Vec::with_capacity(sealed.len());
     for (number, block) in (first..).zip(sealed.chunks(SEALED_BYTES)) {
         let changed =

@@ -92,7 +92,7 @@ async fn has_saved_data(
         return Ok(Some(is_equal));
     }
     if let Some(mirror) = mirror {
-        mirror.fetch_newest(History::is_database).await?;
+        mirror.fetch_newest().await?;
     }
     if end.changed < end.revision
         && let Ok(rows) = history.last_changes(base)

@@ -306,6 +306,13 @@ impl History {
         files
     }
 
+    /// The files with the newest samples and the last change. `None` without a snapshot.
+    pub fn last_files(&self) -> Option<Vec<PathBuf>> {
+        let samples = self.snapshot(self.bases.last()?).with_extension(SAMPLES);
+        // The last file may have no change yet.
+        Some(self.changes.iter().rev().take(2).map(|(_, path)| path.clone()).chain([samples]).collect())
+    }
+
     /// The snapshots, samples and changes before the snapshot with the time `first`, and the others.
     pub fn split(histories: &[Self], first: Option<WallMs>) -> (Vec<PathBuf>, Vec<PathBuf>) {
         let (mut before, mut rest) = (Vec::new(), Vec::new());

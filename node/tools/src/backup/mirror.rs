@@ -3,6 +3,7 @@
 use super::{
     bucket::{Bucket, Damaged, Files, Head, InUse, Piece, PieceId, Stored},
     directory::{DESCRIPTION, History, Moment},
+    stored_snapshot,
     working_copy::{WorkingCopy, first_needed},
 };
 use crate::output::report;
@@ -11,6 +12,7 @@ use futures::future::try_join_all;
 use object_store::{PutMode, UpdateVersion};
 use quorate_config::bucket_limits::{PIECE_BYTES, PIECES_AT_ONCE};
 use quorate_core::types::WallMs;
+use quorate_etcd::EtcdState;
 use quorate_node::storage::error::failed;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,6 +32,15 @@ const HEAD_BYTES: usize = 32 << 10;
 /// The length of a file, and the time of its last change.
 type Stamp = (u64, SystemTime);
 
+/// Describes the data since the newest snapshot that a working copy has left in the bucket.
+#[derive(Debug, Default)]
+pub struct Skipped {
+    /// Everything in the snapshot except its keys.
+    pub state: Option<EtcdState>,
+    pub snapshot_bytes: u64,
+    pub change_bytes: u64,
+}
+
 #[derive(Debug)]
 pub struct Mirror {
     pub bucket: Bucket,
@@ -47,7 +58,7 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// Downloads the newest changes, and writes nothing to the bucket. A leader does not wait for the end of
+    /// Downloads the end of the backup, and writes nothing to the bucket. A leader does not wait for the end of
     /// another backup, because [`Self::claim`] stops that one.
     pub async fn open(bucket: Bucket, root: PathBuf, is_leader: bool) -> Result<Self> {
         let found = if is_leader { bucket.head().await? } else { bucket.quiet_head().await? };
@@ -67,7 +78,8 @@ impl Mirror {
             sent,
             has_changed: false,
         };
-        mirror.fetch_newest(|path| !History::is_database(path)).await?;
+        let histories = History::all(&mirror.copy.root, None)?;
+        mirror.fetch(histories.iter().rev().find_map(History::last_files).unwrap_or_default()).await?;
         Ok(mirror)
     }
 
@@ -83,11 +95,36 @@ impl Mirror {
         Ok(())
     }
 
-    /// Downloads some of the files that are needed to continue the newest history.
-    pub async fn fetch_newest(&mut self, is_wanted: fn(&Path) -> bool) -> Result<()> {
+    /// Downloads the newest snapshot and all later data.
+    pub async fn fetch_newest(&mut self) -> Result<()> {
         let histories = History::all(&self.copy.root, None)?;
-        let (_, mut needed) = History::split(&histories, first_needed(&histories, Moment::Newest));
-        needed.retain(|path| is_wanted(path) && fs::metadata(path).is_ok_and(|file| file.len() == 0));
+        self.fetch(History::split(&histories, first_needed(&histories, Moment::Newest)).1).await
+    }
+
+    /// Reads only enough to continue a history, because no new change is saved meanwhile. `None` if that needs
+    /// [`Self::fetch_newest`].
+    pub async fn skip_newest(&self, history: &History) -> Result<Option<Skipped>> {
+        let has_rows = history.end()?.is_some_and(|end| !end.rows.is_empty());
+        let Some(base) = history.bases.last().filter(|_| has_rows) else { return Ok(None) };
+        let snapshot = history.snapshot(base);
+        let (pieces, key) = (self.pieces(&snapshot).to_vec(), history.key.clone()?);
+        let state = stored_snapshot::state(self.bucket.clone(), pieces, key, &self.copy.root).await;
+        let state =
+            state.inspect_err(|error| report(format_args!("{error:#}; downloading the whole snapshot")));
+        let bytes = |path: &Path| self.pieces(path).iter().map(|piece| piece.bytes).sum::<u64>();
+        let (_, mut absent) = History::split(std::slice::from_ref(history), Some(base.time));
+        absent.retain(|path| *path != snapshot && is_empty(path));
+        let (snapshot_bytes, change_bytes) =
+            (bytes(&snapshot), absent.iter().map(PathBuf::as_path).map(bytes).sum::<u64>());
+        Ok(state.ok().map(|state| Skipped { state: Some(state), snapshot_bytes, change_bytes }))
+    }
+
+    fn pieces(&self, path: &Path) -> &[Piece] {
+        self.files.get(&self.copy.name(path)).map(Stored::pieces).unwrap_or_default()
+    }
+
+    async fn fetch(&mut self, mut needed: Vec<PathBuf>) -> Result<()> {
+        needed.retain(|path| is_empty(path));
         match self.copy.fetch(&self.bucket, &self.files, &needed).await {
             Err(error) if error.is::<Damaged>() => {
                 report(format_args!("{error:#}; this history cannot continue"));
@@ -217,6 +254,10 @@ impl Mirror {
         self.has_changed = false;
         Ok(())
     }
+}
+
+fn is_empty(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|file| file.len() == 0)
 }
 
 fn next_id(head: &mut Head) -> PieceId {

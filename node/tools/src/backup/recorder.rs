@@ -2,6 +2,7 @@
 
 use crate::{
     backup::directory::{ChangeWriter, History, SampleWriter, Unversioned},
+    backup::mirror::Skipped,
     client::watch::rows_by_revision,
     output::report,
 };
@@ -17,8 +18,8 @@ use std::ops::ControlFlow;
 /// write fails, the watch stops.
 const WAITING_BYTES: usize = 16 << 20;
 /// Once a file has this size, changes are written to the next file. The size is limited because a starting
-/// backup reads the last file.
-const FILE_BYTES: u64 = 128 << 20;
+/// backup reads the last two files.
+const FILE_BYTES: u64 = 32 << 20;
 
 /// The reason why a watch stopped.
 #[derive(Debug)]
@@ -55,7 +56,7 @@ struct Open {
 
 impl Recorder {
     /// Continues a history after its last complete record. If that is not possible, a new history begins.
-    pub fn resume(history: &History) -> Result<Self> {
+    pub fn resume(history: &History, skipped: Skipped) -> Result<Self> {
         let Some(mut end) = history.end()? else { return Ok(Self::default()) };
         let Some(base) = history.bases.last() else { return Ok(Self::default()) };
         if end.damage.is_some() {
@@ -72,14 +73,14 @@ impl Recorder {
             // data.
             return Ok(Self::default());
         }
-        let Ok(samples) = history.state(base).and_then(|state| SampleWriter::open(history, base, state))
-        else {
+        let state = skipped.state.map_or_else(|| history.state(base), Ok);
+        let Ok(samples) = state.and_then(|state| SampleWriter::open(history, base, state)) else {
             return Ok(Self::default());
         };
         let Some(writer) = resume_file(history, end.changed.next())? else { return Ok(Self::default()) };
         let open = Open {
             first: history.changes.first().map_or(end.changed.next(), |(first, _)| *first),
-            bytes: history.change_bytes(base)?,
+            bytes: history.change_bytes(base)? + skipped.change_bytes,
             history: history.clone(),
             writer,
             samples: Some(samples),

@@ -53,7 +53,8 @@ impl Backup<'_> {
 
     fn is_due(&self, history: &History) -> bool {
         let Some(newest) = history.bases.last() else { return true };
-        let snapshot_bytes = fs::metadata(history.snapshot(newest)).map_or(0, |file| file.len());
+        let local_bytes = fs::metadata(history.snapshot(newest)).map_or(0, |file| file.len());
+        let snapshot_bytes = if local_bytes > 0 { local_bytes } else { self.skipped_snapshot_bytes };
         let age = Clock.now().wall.0.saturating_sub(newest.time.0);
         u128::from(age) >= self.options.base_interval.as_millis()
             || self.recorder.borrow().bytes() > snapshot_bytes.max(SMALL_BYTES)
