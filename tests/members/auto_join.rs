@@ -5,7 +5,7 @@ use harness::{
     files,
     history::WHOLE_LOG,
     prelude::*,
-    secured::{prepare_peers, show_to_peers},
+    secured::{prepare_peers, show_to_peers, start_with_tls},
     users::{self, FAST_LOGINS},
     wait::assert_within,
 };
@@ -56,16 +56,6 @@ async fn scale(cluster: &mut Cluster, size: usize) -> Result<()> {
 fn remove(cluster: &Cluster, index: usize) -> Result<String> {
     let (endpoint, name) = (&cluster.members[0].client.address, &cluster.members[index].name);
     programs::run_quorate(&["member", "remove", "--name", name, "--endpoints", endpoint])
-}
-
-/// Starts the members with TLS for clients, and returns such a client of each.
-async fn start_with_tls(cluster: &mut Cluster, authority: &Authority) -> Result<Vec<Client>> {
-    let pair = authority.issue("server")?;
-    cluster
-        .members
-        .iter_mut()
-        .for_each(|member| member.arguments.extend(pair.flags("cert-file", "key-file")));
-    cluster.start_with_tls().await?.iter().map(|address| Client::tls(address, authority, None)).collect()
 }
 
 #[tokio::test]

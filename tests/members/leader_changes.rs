@@ -2,7 +2,12 @@
 
 use crate::SERVER;
 use futures::future::try_join_all;
-use harness::prelude::*;
+use harness::{
+    authority::Authority,
+    prelude::*,
+    secured::{prepare_peers, start_with_tls},
+    users::{self, FAST_LOGINS},
+};
 use std::cell::Cell;
 
 const WRITERS_PER_MEMBER: usize = 4;
@@ -43,21 +48,35 @@ async fn version(client: &Client, key: &str) -> Result<i64> {
     Ok(found.map_or(0, |found| found.version))
 }
 
-fn clients(cluster: &Cluster) -> Vec<Client> {
-    cluster.members.iter().map(|member| member.client.reconnected()).collect()
+fn reconnected(clients: &[Client]) -> Vec<Client> {
+    clients.iter().map(Client::reconnected).collect()
 }
 
 /// The short form does not sync, so that no request times out on a busy disk.
-fn prepare() -> Result<Cluster> {
-    Cluster::prepare(SERVER, 3, &sized(vec!["--unsafe-no-fsync"], Vec::new()))
+fn prepare() -> Result<(Authority, Cluster)> {
+    let (authority, mut flags) = (Authority::new()?, vec![FAST_LOGINS, "--auth-token-ttl=86400"]);
+    flags.extend(sized(Some("--unsafe-no-fsync"), None));
+    let cluster = prepare_peers(SERVER, 3, &authority, &flags)?;
+    Ok((authority, cluster))
+}
+
+/// Returns a client of each member, with TLS and a login.
+async fn start(cluster: &mut Cluster, authority: &Authority) -> Result<Vec<Client>> {
+    let secure = start_with_tls(cluster, authority).await?;
+    let root = users::enable(&cluster.members[0].client).await?;
+    for member in &mut cluster.members {
+        member.client = member.client.with_token(&root);
+        eventually("root reads", async || Ok(Some(member.client.get("k").await?))).await?;
+    }
+    Ok(secure.iter().map(|client| client.with_token(&root)).collect())
 }
 
 #[tokio::test]
 async fn killing_the_leader_fails_no_request_at_other_members() -> Result<()> {
-    let mut cluster = prepare()?;
-    cluster.start_all().await?;
+    let (authority, mut cluster) = prepare()?;
+    let clients = start(&mut cluster, &authority).await?;
     for _ in 0..sized(2, 50) {
-        let (leader, mut others) = (cluster.leader().await?, clients(&cluster));
+        let (leader, mut others) = (cluster.leader().await?, reconnected(&clients));
         others.remove(leader);
         unnoticed(&others, async { cluster.members[leader].kill() }).await?;
         cluster.members[leader].start().await?;
@@ -67,21 +86,21 @@ async fn killing_the_leader_fails_no_request_at_other_members() -> Result<()> {
 
 #[tokio::test]
 async fn moving_the_leader_fails_no_request() -> Result<()> {
-    let mut cluster = prepare()?;
-    cluster.start_all().await?;
+    let (authority, mut cluster) = prepare()?;
+    let clients = start(&mut cluster, &authority).await?;
     for _ in 0..sized(3, 50) {
         let next = (cluster.leader().await? + 1) % 3;
-        unnoticed(&clients(&cluster), Box::pin(cluster.move_leader(next))).await?;
+        unnoticed(&reconnected(&clients), Box::pin(cluster.move_leader(next))).await?;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn the_running_member_with_the_highest_priority_leads() -> Result<()> {
-    let mut cluster = prepare()?;
+    let (authority, mut cluster) = prepare()?;
     cluster.members[0].set("--leader-priority", "0");
     cluster.members[2].set("--leader-priority", "2");
-    cluster.start_all().await?;
+    let clients = start(&mut cluster, &authority).await?;
     for _ in 0..sized(1, 3) {
         cluster.members[2].kill()?;
         eventually("m2 leads", async || Ok(cluster.leader().await? == 1)).await?;
@@ -91,7 +110,7 @@ async fn the_running_member_with_the_highest_priority_leads() -> Result<()> {
         if sized(true, false) {
             returns.await?;
         } else {
-            unnoticed(&clients(&cluster), returns).await?;
+            unnoticed(&reconnected(&clients), returns).await?;
         }
     }
     Ok(())

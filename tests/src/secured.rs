@@ -85,6 +85,16 @@ pub fn prepare_peers(server: Server, size: usize, authority: &Authority, flags: 
     Ok(cluster)
 }
 
+/// Starts the members with TLS for clients, and returns such a client of each.
+pub async fn start_with_tls(cluster: &mut Cluster, authority: &Authority) -> Result<Vec<Client>> {
+    let pair = authority.issue("server")?;
+    cluster
+        .members
+        .iter_mut()
+        .for_each(|member| member.arguments.extend(pair.flags("cert-file", "key-file")));
+    cluster.start_with_tls().await?.iter().map(|address| Client::tls(address, authority, None)).collect()
+}
+
 /// Waits until the first member has logged a message with the address of a client and the reason, in the
 /// words of etcd or of Quorate. Quorate's line must also contain `client`.
 pub async fn wait_rejected(
