@@ -302,6 +302,8 @@ impl Consensus {
         }
         self.shared.expire_proposals(out);
         self.shared.expire_reads(out);
+        #[cfg(debug_assertions)]
+        self.shared.check_invariants_of_reads();
         self.shared.announce(self.role(), out);
         self.check_invariants();
     }
@@ -484,6 +486,13 @@ impl Consensus {
     #[must_use]
     pub fn election(&self) -> (Role, Monotonic, bool) {
         (self.role(), self.shared.election_at, self.leader().is_some_and(|of| of.transfer.is_some()))
+    }
+
+    /// The last released entry, and the part of the WAL that is being checked for corruption. For observers.
+    #[cfg(feature = "test-hooks")]
+    #[must_use]
+    pub fn upkeep(&self) -> (LogIndex, Option<(SegmentId, u64)>) {
+        (self.shared.released, self.shared.log_check.reading.map(|part| (part.segment, part.offset)))
     }
 
     /// An entry that is still in memory. For observers.

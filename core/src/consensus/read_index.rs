@@ -180,6 +180,14 @@ impl Shared {
         );
     }
 
+    #[cfg(debug_assertions)]
+    pub(super) fn check_invariants_of_reads(&self) {
+        let oldest = [self.reads.oldest_unsent(), self.reads.sent.values().next().copied()];
+        let is_overdue = |arrived: &Monotonic| *arrived + self.settings.election_timeout <= self.now;
+        assert!(!oldest.iter().flatten().any(is_overdue), "a read outlives its time: {oldest:?}");
+        assert!(self.leader.is_some() || self.reads.sent.is_empty(), "a read waits for a lost leader");
+    }
+
     /// Rejects reads that had no leader, or no answer, for an election timeout.
     pub(super) fn expire_reads(&mut self, out: &mut Vec<ConsensusEffect>) {
         let (now, limit) = (self.now, self.settings.election_timeout);

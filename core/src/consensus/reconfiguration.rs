@@ -92,6 +92,8 @@ impl Leader {
                     self.configure(Some(reconfiguration), step, shared);
                 }
                 Err(error) => {
+                    #[cfg(debug_assertions)]
+                    self.check_invariants_of_rejection(&reconfiguration.change, error, shared);
                     if matches!(reconfiguration.change, MembershipChange::Promote(_))
                         && let Some(reason) = PROMOTION_ERRORS.iter().position(|known| *known == error)
                     {
@@ -206,6 +208,27 @@ impl Leader {
             }
             _ => Ok(()),
         }
+    }
+
+    /// A change is rejected for its quorum only if the remaining voters are really too few.
+    #[cfg(debug_assertions)]
+    fn check_invariants_of_rejection(&self, change: &MembershipChange, error: ChangeError, shared: &Shared) {
+        let mut staying = shared.configuration().voters.clone();
+        let shrinks = matches!(change, MembershipChange::Remove(id) if staying.remove(id));
+        let size = staying.len() + usize::from(!shrinks);
+        match (error, change) {
+            (_, MembershipChange::Replace { .. } | MembershipChange::Join { replaced: Some(_), .. }) => {
+                return;
+            }
+            (ChangeError::NotEnoughStarted, _) => staying.retain(|id| shared.history.started.contains(id)),
+            (ChangeError::Unhealthy, _) => {
+                staying.retain(|id| *id == shared.member() || self.answers(*id, shared))
+            }
+            _ => return,
+        }
+        // A sole voter may always add a second one.
+        let suffice = staying.len() * 2 > size || (!shrinks && size == 2 && !staying.is_empty());
+        assert!(!suffice, "{change} is rejected with {error:?}, although {staying:?} suffice");
     }
 
     /// Whether a member was heard recently in this term, and is still connected.
