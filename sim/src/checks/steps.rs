@@ -19,6 +19,7 @@ mod read_rounds;
 mod requests;
 mod responses;
 mod snapshots;
+mod upkeep;
 
 use crate::checks::invariants::{Checker, Checks};
 use crate::recording::text::about;
@@ -43,6 +44,7 @@ pub(crate) struct StepChecks {
     elections: elections::Elections,
     campaigns: campaigns::Campaigns,
     responses: responses::Responses,
+    upkeep: upkeep::Upkeep,
     leader: Option<(leader::Leader, read_rounds::ReadRounds)>,
     priorities: priorities::Priorities,
     proposals: proposals::Proposals,
@@ -67,6 +69,7 @@ impl StepChecks {
         let repeat_at = now.monotonic + settings.agreement.repeat;
         Self {
             member,
+            upkeep: upkeep::Upkeep::new(now.monotonic + raft.limits.check_log_every),
             raft,
             settings,
             removed: view.removed().clone(),
@@ -129,6 +132,9 @@ impl StepChecks {
         note(Checker::Elections, self.elections.on_step(step));
         note(Checker::Elections, self.campaigns.on_step(step, self.elections.has_state));
         note(Checker::Replication, self.responses.on_step(step));
+        let ticks = step.after.leads && self.leader.as_ref().is_some_and(|(leader, _)| leader.ticks(step));
+        let is_idle = self.responses.durable == self.responses.written;
+        note(Checker::Effort, self.upkeep.on_step(step, ticks, is_idle));
         if !step.after.leads {
             if let Some((leader, _)) = self.leader.take() {
                 note(Checker::Elections, leader.on_step_down(step));

@@ -58,10 +58,8 @@ impl Elections {
         if begins_campaign(step) {
             let is_transfer =
                 step.received().is_some_and(|got| got.message == Message::Raft(RaftMessage::TimeoutNow));
-            ensure!(
-                is_transfer || !step.raft.pre_vote || has_won(&self.pre_votes),
-                "campaigns in term {term} without the pre-votes of a quorum of {members:?}"
-            );
+            let may_campaign = is_transfer || !step.raft.pre_vote || has_won(&self.pre_votes);
+            ensure!(may_campaign, "campaigns in term {term} without the pre-votes of {members:?}");
         }
         if step.after.leads && !step.before.leads {
             ensure!(has_won(&self.votes), "leads term {term} without the votes of a quorum of {members:?}");
@@ -90,10 +88,8 @@ fn check_term(step: &LogStep, has_leader: bool) -> Result<(), String> {
     };
     ensure!(step.accepted().filter(is_binding).is_none_or(|got| got.term <= term), "ignores a higher term");
     let is_adopted = step.received().filter(is_binding).is_some_and(|got| got.term == term);
-    ensure!(
-        term == step.before.term || is_adopted || begins_campaign(step),
-        "enters term {term} without a reason; live leader: {has_leader}"
-    );
+    let has_reason = term == step.before.term || is_adopted || begins_campaign(step);
+    ensure!(has_reason, "enters term {term} without a reason; live leader: {has_leader}");
     let announces = |effect: &LogEffect| matches!(effect, LogEffect::Event(MemberEvent::RoleChanged { .. }));
     let is_silent = step.changes_term_or_leader() && !step.effects.iter().any(announces);
     ensure!(!is_silent, "does not announce its new term or leader");
@@ -112,10 +108,8 @@ fn check_vote(step: &LogStep) -> Result<(), String> {
         _ => kept,
     };
     let (vote, expected) = (after.vote, vote_after(step.accepted()));
-    ensure!(
-        vote == expected || vote == vote_after(step.received()) || begins_campaign(step),
-        "has the vote {vote:?} instead of {expected:?}"
-    );
+    let is_right = vote == expected || vote == vote_after(step.received()) || begins_campaign(step);
+    ensure!(is_right, "has the vote {vote:?} instead of {expected:?}");
     Ok(())
 }
 

@@ -61,6 +61,8 @@ impl Leader {
         self.check_commit(step)?;
         if step.after.last != step.before.last && *step.configuration() != self.configuration {
             let needed = self.change.as_ref().map_or(self.term_start, |(index, _)| *index);
+            let is_stored = is_quorum(step.configuration(), |id| self.matched(id, step) >= needed);
+            ensure!(is_stored || !self.configuration.is_joint(), "ends a joint configuration too early");
             self.change = Some((step.after.last.index, self.configuration.clone()));
             self.configure(step);
             ensure!(step.after.commit >= needed, "changes the members before entry {needed} is committed");
@@ -214,11 +216,8 @@ impl Leader {
         let peer = self.peers.get_mut(&to).ok_or_else(|| format!("sends a snapshot to the removed n{to}"))?;
         ensure!(step.now.since(peer.heard) < step.raft.election_timeout, "sends its state to silent n{to}");
         (peer.in_flight, peer.sent) = (VecDeque::new(), None);
-        ensure!(
-            peer.matched == LogIndex(0) || peer.matched.next() < first,
-            "sends a snapshot to n{to}, which has entry {}, although it can send entries from {first} on",
-            peer.matched
-        );
+        let needs = peer.matched == LogIndex(0) || peer.matched.next() < first;
+        ensure!(needs, "sends a snapshot to n{to}, although entries from {first} on suffice: {peer:?}");
         Ok(())
     }
 }
@@ -228,18 +227,14 @@ impl Peer {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
         let limits = &step.raft.limits;
         let (count, bytes) = (self.in_flight.len(), self.in_flight.iter().map(|sent| sent.1).sum::<usize>());
-        ensure!(
-            count < limits.inflight_appends && bytes < limits.inflight_bytes,
-            "exceeds its window after {count} appends with {bytes} bytes"
-        );
+        let is_open = count < limits.inflight_appends && bytes < limits.inflight_bytes;
+        ensure!(is_open, "exceeds its window after {count} appends with {bytes} bytes");
         let (count, bytes) = (entries.len(), entries.iter().map(Entry::bytes).sum::<usize>());
         self.in_flight.push_back((last.id.index, bytes));
         // Entries from the WAL are limited by the size of their records instead.
         let is_from_wal = step.log.consensus().entry(first.id.index).is_none();
-        ensure!(
-            count == 1 || is_from_wal || (count <= limits.append_entries && bytes <= limits.append_bytes),
-            "exceeds the limits of an append with {count} entries of {bytes} bytes"
-        );
+        let fits = count == 1 || (count <= limits.append_entries && bytes <= limits.append_bytes);
+        ensure!(fits || is_from_wal, "exceeds the limits of an append with {count} entries of {bytes} bytes");
         let next = step.log.consensus().entry(last.id.index.next()).filter(|_| !is_from_wal);
         let has_room = next.is_some_and(|next| bytes + next.bytes() <= limits.append_bytes);
         ensure!(!has_room || count >= limits.append_entries, "leaves out an entry that fits");

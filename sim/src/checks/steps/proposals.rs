@@ -35,10 +35,7 @@ impl Proposals {
             {
                 for (request, _) in step.log.consensus().waited_for_after(0) {
                     let is_rejected = requests.contains(&request) && self.forwarded.contains(&request);
-                    ensure!(
-                        !is_rejected,
-                        "does not pass the rejection of request {request} on to its client"
-                    );
+                    ensure!(!is_rejected, "does not pass the rejection of {request} on to its client");
                 }
             }
             _ => {}
@@ -92,10 +89,7 @@ fn check_forwarded(step: &LogStep, new: usize) -> Result<(), String> {
 
 fn check_limits(step: &LogStep) -> Result<(), String> {
     let (pending, last) = (step.after.proposals, step.after.last);
-    ensure!(
-        pending <= step.raft.limits.pending_proposals as u64,
-        "exceeds its limit with {pending} proposals"
-    );
+    ensure!(pending <= step.raft.limits.pending_proposals as u64, "has too many proposals: {pending}");
     let keeps_deferred =
         step.input.is_none() && step.after.deferred > 0 && step.log.consensus().accepts_own();
     ensure!(!keeps_deferred, "defers {} proposals without a leadership transfer", step.after.deferred);
@@ -105,10 +99,7 @@ fn check_limits(step: &LogStep) -> Result<(), String> {
         && step.log.consensus().entry(last.index).is_some_and(is_command)
     {
         let applied = step.after.applied;
-        ensure!(
-            !is_full(step, last.index.previous()),
-            "appends {last}, too far beyond the applied entry {applied}"
-        );
+        ensure!(!is_full(step, last.index.previous()), "appends {last}, but has applied only {applied}");
     }
     for effect in step.effects {
         let LogEffect::Reply(local_id, Err(RequestError::TooManyRequests(limit)), _) = effect else {

@@ -23,8 +23,8 @@ enum Response {
 pub(super) struct Responses {
     /// Each pair at most once.
     due: Vec<(MemberId, Response)>,
-    written: WriteNumber,
-    durable: WriteNumber,
+    pub written: WriteNumber,
+    pub durable: WriteNumber,
     /// The last write without the current term.
     before_term: Option<WriteNumber>,
     /// The last write without the current term and vote.
