@@ -73,6 +73,8 @@ impl HashWalk {
     /// Visits about `limit` keys and changes. Returns the result once the last key has been added.
     pub fn advance(&mut self, mut limit: usize) -> Option<(KvHash, KeySum)> {
         let (unchanged, mut key) = (self.is_continued.then_some(self.compacted), Vec::new());
+        // The visit of a key includes its version at the compact revision and its first change.
+        let versions_max = (limit as u64).saturating_mul(2).saturating_add(self.versions);
         while let Some((leaf, first, mut next)) = self
             .unfinished
             .take()
@@ -86,10 +88,12 @@ impl HashWalk {
                         continue;
                     }
                     next = self.add(record.key_in(&mut key), record, next, &mut limit);
+                    debug_assert!(self.versions <= versions_max, "a slice hashes too many versions");
                     if next.is_none() {
                         continue;
                     }
                 }
+                debug_assert_eq!(limit, 0, "a slice ends early");
                 self.unfinished = Some((Arc::clone(&leaf), at, next));
                 return None;
             }

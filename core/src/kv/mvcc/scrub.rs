@@ -45,7 +45,9 @@ impl<R: StateReader> Scrub<R> {
     /// A row is missing, damaged or unreadable.
     pub fn advance(&mut self, limit: usize) -> Result<Option<KvHash>, ReadFailed> {
         if let Some((store, from)) = self.rows.take() {
+            let before = self.versions;
             self.rows = self.read(&store, from, limit)?.map(|next| (store, next));
+            debug_assert!(self.versions - before <= limit as u64, "a slice reads more than {limit} rows");
             if self.rows.is_some() {
                 return Ok(None);
             }
@@ -82,6 +84,7 @@ impl<R: StateReader> Scrub<R> {
             }
             ControlFlow::Continue(())
         })?;
+        debug_assert!(next.is_none() || visited >= limit, "a slice ends after {visited} of {limit} rows");
         Ok(next)
     }
 }
