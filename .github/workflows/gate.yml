@@ -33,3 +33,14 @@ jobs:
         with:
           name: gate-${{ github.run_attempt }}
           path: target/ci
+
+  # On a machine of its own, because two cores cannot finish both in 40 minutes.
+  lint:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    container: rust:bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: .ci/run lint

@@ -52,7 +52,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [heavy, clients, lint, lint-tests, rustdoc, smoke, sim-pages, coverage, mutants, fuzzers, long, benchmark]
+        stage: [heavy, clients, lint-tests, rustdoc, smoke, sim-pages, coverage, mutants, fuzzers, long, benchmark]
     steps:
       - uses: actions/checkout@v5
         with:
