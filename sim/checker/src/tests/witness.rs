@@ -3,7 +3,7 @@
 
 use super::generate::{Settings, history_and_witness};
 use super::script::{Script, broken, delete, get, get_at, lost_write, put, three_writes};
-use crate::{Entry, Property, Step, Witness, check, history::*};
+use crate::{Entry, Property, Step, check, history::*};
 
 #[test]
 fn a_lost_write_is_not_in_the_log() {
