@@ -171,7 +171,8 @@ pub struct Rows {
 
 impl Rows {
     /// The position of the last row that the receiver has after these.
-    fn through(&self) -> Option<Position> {
+    #[must_use]
+    pub fn through(&self) -> Option<Position> {
         self.rows
             .last()
             .map(|(table, key, _)| Position { table: *table, key: key.clone() })

@@ -11,7 +11,10 @@ use alloc::vec::Vec;
 
 impl LogHalf {
     pub(super) fn expire_v2(&mut self, now: Now, out: &mut Vec<LogEffect>) {
-        if self.is_open && self.v2_expiry.is_due(now.monotonic, self.consensus.cluster_time()) {
+        let time = self.consensus.cluster_time().filter(|_| self.is_open);
+        let is_due = self.v2_expiry.is_due(now.monotonic, time);
+        self.v2_expiry.check_invariants(now.monotonic, time, is_due);
+        if is_due {
             let expire = v2::Request { path: NodePath::default(), change: v2::Change::Expire };
             let request = self.next_request();
             self.propose_own(now, request, &Command::V2(expire), out);

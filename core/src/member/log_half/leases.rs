@@ -80,7 +80,15 @@ impl LogHalf {
     /// Asserts the invariants of all leases and reads that hold after a flush.
     #[cfg(feature = "test-hooks")]
     pub fn check_flushed(&self, now: Monotonic) {
-        self.leases.clock.check(now);
+        let Leases { clock, asked, confirmed, answers, open, blocked_until, .. } = &self.leases;
+        clock.check(now);
+        let leads = self.consensus.status().leader == Some(self.member);
+        assert!(leads || *open == answers.len(), "a follower keeps lease calls: {:?}", self.leases);
+        assert!(asked.len() <= self.consensus.pending_reads(), "lease calls without a read: {asked:?}");
+        assert!(confirmed.front().is_none_or(|of| of.0 > self.applied), "lease calls wait: {confirmed:?}");
+        let timers = [self.reads.due(), self.v2_expiry.due(), self.auto_compaction.deadline()];
+        let due = timers.into_iter().fold(clock.deadline().max(*blocked_until), Monotonic::min);
+        assert!(self.deadline() <= due, "the log half sleeps beyond {due:?}");
         self.reads.check(now, self.settings.limits.read_retry, self.consensus.pending_reads());
     }
 

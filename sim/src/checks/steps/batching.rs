@@ -28,6 +28,9 @@ pub(super) struct Batching {
     /// The last report of the next v2 expiry, and of the feature level.
     told: [Option<ToLogHalf>; 2],
     awaited: LogIndex,
+    slices: u64,
+    slice_at: Monotonic,
+    idle_at: Monotonic,
 }
 
 impl Batching {
@@ -97,9 +100,16 @@ impl Batching {
     }
 
     fn on_input(&mut self, step: &StateStep) -> Result<(), String> {
+        let (pace, all) = (step.settings.pace, step.state.compaction_counts().slices);
+        if let slices @ 1.. = all.saturating_sub(std::mem::replace(&mut self.slices, all)) {
+            let is_due = self.slice_at <= step.now && (slices == 1 || self.idle_at <= step.now);
+            ensure!(is_due, "compacts {slices} slices at {:?} despite {pace:?}: {self:?}", step.now);
+            self.slice_at = step.now + pace.pause;
+        }
         match (step.message, step.stored) {
             (Some(ToStateHalf::Apply { entries, .. }), _) => {
                 self.delivered.extend(entries.iter().map(|entry| (entry.id.index, entry.bytes())));
+                self.idle_at = step.now + pace.idle_after;
                 let is_quiet = step.effects.iter().all(|effect| matches!(effect, StateEffect::Reply(..)));
                 ensure!(is_quiet || step.was_due, "does timed work before its deadline");
             }

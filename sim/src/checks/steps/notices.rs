@@ -15,13 +15,16 @@ pub(super) struct Notices {
     connected: Configuration,
     compacted: Revision,
     compact_at: Monotonic,
+    /// The highest compact revision so far. Progress beyond it ends the retries of a compaction.
+    highest: Revision,
+    last: (Revision, Monotonic),
 }
 
 impl Notices {
     pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
         let (own, members) = (step.raft.member, step.configuration());
         if let Some(LogInput::State(ToLogHalf::Applied { compacted, .. })) = step.input {
-            self.compacted = *compacted;
+            (self.compacted, self.highest) = (*compacted, self.highest.max(*compacted));
         }
         for effect in step.effects {
             match *effect {
@@ -41,12 +44,14 @@ impl Notices {
                 }
                 LogEffect::Event(MemberEvent::Compacting(revision)) => {
                     let is_due = step.after.leads && revision > self.compacted && self.compact_at <= step.now;
-                    ensure!(is_due, "compacts at revision {revision} without a reason: {self:?}");
-                    self.compact_at = match step.settings.retention {
-                        Retention::All => Monotonic::NEVER,
-                        Retention::Time(period) => step.now + period / 10,
-                        Retention::Revisions { every, .. } => step.now + every,
+                    let is_early = self.compacted > self.last.0 && step.now < self.last.1;
+                    ensure!(is_due && !is_early, "compacts at revision {revision} needlessly: {self:?}");
+                    let (retry, interval) = match step.settings.retention {
+                        Retention::All => return Err("compacts, but must keep all history".into()),
+                        Retention::Time(period) => (period / 10, period),
+                        Retention::Revisions { every, .. } => (every, every),
                     };
+                    (self.compact_at, self.last) = (step.now + retry, (self.highest, step.now + interval));
                 }
                 _ => {}
             }

@@ -26,6 +26,7 @@ struct Waiting {
     deadline: Monotonic,
     term: Term,
     require_leader: bool,
+    is_new_call: bool,
     growth_bytes: u64,
     /// The request is a membership change, or a snapshot may contain it.
     may_fail_with_leader: bool,
@@ -67,7 +68,10 @@ impl Requests {
             }
             None if !self.waiting.is_empty() => {
                 let wakes = step.log.deadline();
-                for (local_id, request) in &self.waiting {
+                for (local_id, request) in &mut self.waiting {
+                    let has_failed = std::mem::take(&mut request.is_new_call) && step.before.leader.is_none();
+                    let retries = wakes <= step.now + step.settings.limits.read_pause + DEADLINE_SLACK;
+                    ensure!(!has_failed || retries, "delays the retry of {local_id} until {wakes:?}");
                     let is_done = request.target.is_some() && request.target == step.after.leader;
                     ensure!(!is_done, "does not answer {local_id}, although the leadership has moved");
                     ensure!(
@@ -90,6 +94,7 @@ impl Requests {
                     deadline: request.deadline.map_or(latest, |deadline| deadline.min(latest)),
                     term: step.before.term,
                     require_leader: request.require_leader,
+                    is_new_call: step.before.is_open && matches!(request.body, Body::Lease(_)),
                     growth_bytes: if let Body::Propose(of) = &request.body { of.growth_bytes } else { 0 },
                     may_fail_with_leader: matches!(request.body, Body::Reconfigure(_)),
                     target: if let Body::Transfer(target) = request.body { Some(target) } else { None },

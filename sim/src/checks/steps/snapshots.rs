@@ -1,21 +1,31 @@
 //! The sender of a snapshot obeys its limits, sends no state that it knows to be diverged, and reports the end
-//! of each transfer to its log half. The receiver rejects only damaged chunks.
+//! of each transfer to its log half. The receiver stores exactly the next chunk, and asks when that is due.
 
 use super::event::StateStep;
 use crate::checks::ensure::ensure;
 use quorate_core::consensus::SnapshotMessage;
-use quorate_core::member::{Rows, SnapshotEvent, StateEffect, StoreWork, ToLogHalf, ToStateHalf};
+use quorate_core::member::{Rows, SnapshotEvent, StateEffect, StoreDone, StoreWork, ToLogHalf, ToStateHalf};
 use quorate_core::storage::Position;
 use quorate_core::types::{MemberId, Monotonic, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem::take;
 
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     offered: BTreeMap<MemberId, Transfer>,
     /// The log half waits for the end of these transfers.
     awaited: BTreeSet<MemberId>,
-    /// The run that this member receives, and when it may repeat its request.
-    fetched: Option<(u64, Monotonic)>,
+    receiver: Receiver,
+}
+
+#[derive(Debug, Default)]
+struct Receiver {
+    run: Option<(SnapshotId, u64)>,
+    received: Option<Position>,
+    unstored_bytes: VecDeque<usize>,
+    has_gap: bool,
+    is_whole: bool,
+    ask_at: Monotonic,
 }
 
 #[derive(Debug, Default)]
@@ -65,13 +75,6 @@ impl Snapshots {
                     ensure!(of.run.is_some() && of.read_at <= now, "reads a chunk early: {of:?}");
                     of.read_at = now + limits.pause;
                 }
-                StateEffect::Store(StoreWork::BeginState { .. }) => self.fetched = None,
-                StateEffect::Store(StoreWork::StoreRows { .. }) => {
-                    self.fetched = self.fetched.map(|(run, _)| (run, now + limits.retry));
-                }
-                StateEffect::Snapshot(SnapshotEvent::ReceivedBad { what, .. }) => {
-                    ensure!(receives_damaged_chunk(step), "rejects an intact snapshot: {what}");
-                }
                 StateEffect::Snapshot(SnapshotEvent::Sending { to, .. }) => drop(self.offered.remove(to)),
                 StateEffect::Fatal(_) => self.awaited.clear(),
                 _ => {}
@@ -88,7 +91,7 @@ impl Snapshots {
         ensure!(lacking.is_none(), "sends no snapshot to {lacking:?}, but its log half waits for one");
         let is_allowed = self.offered.is_empty() || step.state.view().check_not_diverged().is_ok();
         ensure!(is_allowed, "sends its diverged state to {:?}", self.offered.keys());
-        Ok(())
+        self.receiver.on_step(step)
     }
 
     /// The transfer of this snapshot, which replaces that of another one.
@@ -109,27 +112,21 @@ impl Snapshots {
                 ensure!(of.offer_at <= now, "repeats its offer to n{to} early: {of:?}");
                 of.offer_at = now + limits.retry;
             }
-            SnapshotMessage::Fetch { run, .. } => {
-                let last = self.fetched.replace((*run, now + limits.retry));
-                let is_early = last.is_some_and(|last| last.0 == *run && now < last.1);
-                ensure!(!is_early || step.stored.is_some(), "repeats its request to n{to} before {last:?}");
-            }
             SnapshotMessage::Chunk { snapshot, run, chunk } => {
                 let of = self.transfer(step, to, *snapshot);
                 ensure!(of.run == Some(*run), "sends n{to} a chunk without a request: {of:?}");
-                let (asks_again, bytes) = (std::mem::take(&mut of.asks_again), chunk.body.len());
+                let (asks_again, bytes) = (take(&mut of.asks_again), chunk.body.len());
                 let sent = SnapshotEvent::SentChunk { to, bytes };
                 if !step.effects.iter().any(|of| matches!(of, StateEffect::Snapshot(of) if *of == sent)) {
                     ensure!(asks_again, "tells n{to} its position without a request");
                     return Ok(());
                 }
-                let Rows { after, rows, .. } = Rows::decode(chunk)?;
-                let last = rows.last().map(|row| Position { table: row.0, key: row.1.clone() });
-                of.window.push_back((last.or(after), bytes));
+                let read = Rows::decode(chunk)?;
+                of.window.push_back((read.through(), bytes));
                 let open: usize = of.window.iter().map(|chunk| chunk.1).sum();
                 ensure!(open <= limits.window_bytes.max(bytes), "sends {open} bytes despite {limits:?}");
                 // The last row may exceed the limit.
-                let bytes: usize = rows.iter().rev().skip(1).map(|row| row.1.len() + row.2.len()).sum();
+                let bytes: usize = read.rows.iter().rev().skip(1).map(|row| row.1.len() + row.2.len()).sum();
                 ensure!(bytes < limits.chunk_bytes, "adds a row to {bytes} bytes despite {limits:?}");
             }
             _ => {}
@@ -138,7 +135,50 @@ impl Snapshots {
     }
 }
 
-fn receives_damaged_chunk(step: &StateStep) -> bool {
-    let Some(ToStateHalf::Snapshot { message, .. }) = step.message else { return false };
-    matches!(message, SnapshotMessage::Chunk { chunk, .. } if Rows::decode(chunk).is_err())
+impl Receiver {
+    fn on_step(&mut self, step: &StateStep) -> Result<(), String> {
+        use {SnapshotMessage::Fetch, StateEffect::Store, StoreWork::*};
+        let (limits, pulls) = (step.settings.snapshot, !self.has_gap && !self.is_whole);
+        let (mut is_damaged, mut is_next, ask_at) = (false, false, step.now + limits.retry);
+        if let Some(ToStateHalf::Snapshot { message, .. }) = step.message.filter(|_| pulls)
+            && let SnapshotMessage::Chunk { snapshot, run, chunk } = message
+            && self.run == Some((*snapshot, *run))
+        {
+            let (read, bytes) = (Rows::decode(chunk).ok(), chunk.body.len());
+            (is_damaged, self.ask_at) = (read.is_none(), ask_at);
+            self.has_gap = read.as_ref().is_none_or(|read| read.after > self.received);
+            let fits = self.unstored_bytes.iter().sum::<usize>() <= limits.window_bytes.saturating_sub(bytes);
+            let follows = |read: &Rows| read.after == self.received && (read.last || !read.rows.is_empty());
+            if let Some(read) = read.filter(follows).filter(|_| fits) {
+                (is_next, self.received, self.is_whole) = (true, read.through(), read.last);
+                self.unstored_bytes.push_back(bytes);
+            }
+        }
+        let is_stored = matches!(step.stored, Some(StoreDone::StateStored { .. }));
+        let confirms = is_stored && self.unstored_bytes.pop_front().is_some() && pulls;
+        let restarts = self.has_gap && self.unstored_bytes.is_empty();
+        let is_due = restarts || confirms || (!step.is_flush && self.ask_at <= step.now);
+        let mut due = self.run.filter(|_| is_due).map(|(id, run)| (id, run + u64::from(restarts)));
+        for effect in step.effects {
+            match effect {
+                Store(BeginState { .. } | DropState { .. } | SwitchState { .. }) => self.run = None,
+                Store(StoreRows { .. }) => ensure!(take(&mut is_next), "stores a wrong chunk"),
+                StateEffect::Snapshot(SnapshotEvent::ReceivedBad { what, .. }) => {
+                    ensure!(is_damaged, "rejects an intact snapshot: {what}");
+                }
+                StateEffect::Log(ToLogHalf::Send { message: Fetch { snapshot, run, after }, .. }) => {
+                    let run = Some((*snapshot, *run));
+                    ensure!(due.take() == run || self.run.is_none(), "asks for {run:?} needlessly: {self:?}");
+                    if self.run != run {
+                        *self = Self { run, received: after.clone(), ..Self::default() };
+                    }
+                    self.ask_at = ask_at;
+                }
+                _ => {}
+            }
+        }
+        let is_timely = self.run.is_none() || (due.is_none() && step.state.deadline() <= self.ask_at);
+        ensure!(is_timely && !is_next, "drops a chunk ({is_next}) or delays its request {due:?}: {self:?}");
+        Ok(())
+    }
 }
