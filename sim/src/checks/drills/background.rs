@@ -19,8 +19,20 @@ pub(super) fn drill(rng: &mut Rng) -> Result<(), String> {
     let mut machine = machine_with(MachineLimits { cached_bytes: cache as usize, ..limits });
     let (mut store, mut needed) = (quorate_testkit::MemoryStore::default(), None);
     let (mut backlog, mut checkpoint) = (0_u64, 0_u64);
+    let mut tree = vec![Vec::<u8>::new()];
     for step in 0..=PUTS {
-        let key = [vec![b'.'; 200], vec![rng.long_tail(0, 120) as u8]].concat().into();
+        let byte = (if rng.permille(150) { 120 + step } else { rng.long_tail(0, 120) }) as u8;
+        let (at, count) = (tree[1..].partition_point(|leaf| leaf[0] <= byte), tree.len());
+        if let Err(place) = tree[at].binary_search(&byte) {
+            tree[at].insert(place, byte);
+            let keys = tree[at].len();
+            if keys > if count <= 8 { 8 } else { 29 } {
+                let is_greatest = (at + 1, place + 1) == (count, keys);
+                let right = tree[at].split_off(if is_greatest { place } else { keys / 2 });
+                tree.insert(at + 1, right);
+            }
+        }
+        let key = [vec![b'.'; 200], vec![byte]].concat().into();
         let compact = Command::Compact(Compact { revision: machine.revision(), physical: false });
         let command = if step < PUTS { Command::Put(Put { key, ..Put::default() }) } else { compact };
         let (mut out, mut rows) = (run(&mut machine, &[command]), Vec::<u64>::new());
@@ -49,6 +61,7 @@ pub(super) fn drill(rng: &mut Rng) -> Result<(), String> {
         backlog += change;
         let is_due = backlog > (checkpoint / 2).clamp(least, 2 * least).max(checkpoint / 8);
         ensure!(is_due != leaves.is_empty(), "{leaves:?} follow {checkpoint} + {backlog} bytes: {limits:?}");
+        ensure!(!is_due || leaves.len() == tree.len(), "the rows {leaves:?} store the leaves {tree:?}");
         (backlog, checkpoint) = if is_due { (0, leaves.iter().sum::<u64>()) } else { (backlog, checkpoint) };
         // After the first split, four or more keys share each copy of the prefix.
         ensure!(checkpoint < 2_000 + keys * 60 + step * 30, "an index of {keys} keys has {checkpoint} bytes");
