@@ -29,6 +29,7 @@ pub(crate) fn run(seed: u64, checks: &mut Checks) {
         .and_then(|()| store::drill(rng, &mut views))
         .and_then(|()| watchers::drill_hub(rng, &views))
         .and_then(|()| watchers::drill_observer(&views))
+        .and_then(|()| watchers::drill_stall())
         .and_then(|()| disk_space::drill(rng))
         .and_then(|()| sponsor::drill(rng))
         .and_then(|()| if rng.permille(100) { store::drill_large_txn(rng) } else { Ok(()) })

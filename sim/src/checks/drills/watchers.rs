@@ -1,10 +1,12 @@
 //! Many overlapping watches, and an observer at each revision, miss no event of a history.
 
-use super::{pack, store::State, store::keys};
+use super::{pack, store::State, store::keys, store::machine_with, store::run};
 use crate::{checks::ensure::ensure, engine::randomness::Rng};
+use quorate_core::command::{Command, Put};
 use quorate_core::kv::lock_queue::{Observation, Source, leader_query};
 use quorate_core::kv::mvcc::{Event, EventKind};
-use quorate_core::types::{KeyRange, Monotonic, Now, Revision, StreamId, WatchId};
+use quorate_core::machine::{MachineInput, MachineLimits};
+use quorate_core::types::{BatchNumber, KeyRange, Monotonic, Now, Revision, StreamId, WatchId};
 use quorate_core::watch::{HubEffect, HubLimits, WatchHub, WatchInput, WatchRequest};
 
 /// More turns than all watches together have events.
@@ -24,7 +26,9 @@ fn wants(watch: &WatchRequest, event: &Event) -> bool {
 pub(super) fn drill_hub(rng: &mut Rng, views: &[State]) -> Result<(), String> {
     let [slice_events, stream_bytes, hub_bytes] =
         [30, 20_000, 40_000].map(|n| rng.between(n / 10, n) as usize);
-    let limits = HubLimits { slice_events, stream_bytes, hub_bytes, ..HubLimits::default() };
+    let (stalled_responses, mut stalled) = (rng.between(3, 20) as usize, (0_usize, Revision(0)));
+    let limits =
+        HubLimits { slice_events, stream_bytes, hub_bytes, stalled_responses, ..HubLimits::default() };
     let (now, stream, mut out, mut undrained) = (Now::default(), StreamId(1), Vec::new(), 0);
     let mut hub = WatchHub::new(limits, views[0].clone(), now);
     hub.step(now, WatchInput::Open(stream), &mut out);
@@ -48,11 +52,19 @@ pub(super) fn drill_hub(rng: &mut Rng, views: &[State]) -> Result<(), String> {
             let has_room = undrained < stream_bytes.min(hub_bytes / 2);
             ensure!(has_room || response.events.is_empty(), "events follow {undrained} bytes: {limits:?}");
             undrained += response.bytes();
+            let newest = response.events.last().map_or(Revision(0), |event| event.kv.mod_revision());
+            stalled = (stalled.0 + usize::from(newest > stalled.1), newest.max(stalled.1));
             let (_, found, is_cancelled) = &mut watches[response.watch.0 as usize];
             found.extend(response.events.iter().map(|event| (event.kv.mod_revision(), event.kv.key())));
             *is_cancelled |= response.canceled == Some(quorate_core::watch::Canceled::Requested);
         }
+        let is_full = undrained >= stream_bytes.min(hub_bytes / 2) || stalled.0 >= stalled_responses;
+        ensure!(
+            hub.is_over_budget(stream) == is_full,
+            "a wrong budget at {undrained}, {stalled:?}: {limits:?}"
+        );
         if rng.permille(500) {
+            stalled = (0, Revision(0));
             hub.step(now, WatchInput::Drained(stream, std::mem::take(&mut undrained)), &mut out);
         }
     }
@@ -121,5 +133,28 @@ pub(super) fn drill_sizes(rng: &mut Rng, views: &[State]) -> Result<(), String> 
         hub.flush(Now { monotonic, ..now }, &mut out);
         ensure!(out.pop().is_some() == (is_due && at > 2 && !events.is_empty()), "wrong progress at {at} s");
     }
+    Ok(())
+}
+
+/// A hub retries a read with gaps after 100 ms or with the next view. Its groups then share one slice.
+pub(super) fn drill_stall() -> Result<(), String> {
+    let mut machine = machine_with(MachineLimits { cached_bytes: 0, ..MachineLimits::default() });
+    run(&mut machine, &vec![Command::Put(Put { key: "\0".into(), ..Put::default() }); 9]);
+    let (intact, now, id, mut out) = (machine.view(), Now::default(), StreamId(1), Vec::<HubEffect>::new());
+    machine.step(MachineInput::Persisted(BatchNumber(1), Default::default()), &mut Vec::new());
+    machine.flush(&mut Vec::new());
+    let mut hub = WatchHub::new(HubLimits { slice_events: 3, ..HubLimits::default() }, machine.view(), now);
+    hub.step(now, WatchInput::Open(id), &mut out);
+    for watch in [9, 2].map(|n| WatchRequest { start_revision: Revision(n), ..WatchRequest::default() }) {
+        hub.step(now, WatchInput::Create(id, watch), &mut Vec::new());
+    }
+    for times in [[0_u64, 100], [99, 100], [100, 200]] {
+        let [monotonic, retry] = times.map(|ms| now.monotonic + std::time::Duration::from_millis(ms));
+        hub.flush(Now { monotonic, ..now }, &mut out);
+        ensure!(hub.deadline() == retry, "a stalled hub retries at {:?}, not {retry:?}", hub.deadline());
+    }
+    hub.step(now, WatchInput::Published(intact), &mut out);
+    hub.flush(now, &mut out);
+    ensure!(out.iter().map(|of| of.response.events.len()).eq([2_usize, 1]), "a slice of 3 has {out:?}");
     Ok(())
 }
