@@ -4,6 +4,7 @@ use crate::{checks::ensure::ensure, engine::randomness::Rng};
 use quorate_core::command::{self, Alarm, AlarmChange, AlarmKind, Command, Op, Put, RequestError, Txn};
 use quorate_core::command::{OpReply, Range, Reply, SortOrder, SortTarget};
 use quorate_core::consensus::{Entry, Payload};
+use quorate_core::kv::mvcc::{Meter, at_once};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings, View};
 use quorate_core::types::{Incarnation, KeyRange, LogId, MemberId, RequestId, Revision, Term};
 use quorate_testkit::MemoryStore;
@@ -115,5 +116,25 @@ pub(super) fn drill_import(rng: &mut Rng) -> Result<(), String> {
     let other = Command::Import(command::ImportStep::Report { member: MEMBER, hash: 0 });
     apply(&mut machine, &[if agrees { own } else { other }]);
     ensure!(machine.view().import_check().is_none() == agrees, "an import ignores the hash of the quorum");
+    Ok(())
+}
+
+/// A range stays unread exactly if it exceeds the room in its reply. It then has exact sizes and full chunks.
+pub(super) fn drill_unread(rng: &mut Rng, view: &State) -> Result<(), String> {
+    let [limit, room, most] = [5, 50, 40].map(|n| rng.below(n));
+    let sort_target = *rng.pick(&[SortTarget::Key, SortTarget::Mod]);
+    let range = Range { range: keys(rng), limit: limit as i64, sort_target, ..Range::default() };
+    let sizes =
+        Vec::from_iter(view.range(&range).expect("intact").kvs.iter().map(|kv| 2 + kv.0.len() as u64));
+    let reply = at_once(view.read(&Op::Range(range), Meter::new(u64::MAX, room)));
+    let Ok(OpReply::Range(reply)) = reply else { return Err("a range fails".into()) };
+    let expected = Some(sizes.iter().sum::<u64>()).filter(|sum| *sum > room).zip(sizes.iter().copied().max());
+    let found = reply.unread.as_ref().map(|of| (of.bytes(), of.largest_bytes()));
+    ensure!(found == expected, "{found:?} of {sizes:?} are unread, with room for {room} bytes");
+    let Some(mut unread) = reply.unread else { return Ok(()) };
+    for chunk in super::pack(&sizes, |of, _| of.iter().sum::<u64>() < most) {
+        let read = at_once(view.read_chunk(&mut unread, most, &mut Meter::unlimited())).map(|kvs| kvs.len());
+        ensure!(read == Ok(chunk.len()), "a chunk of {most} bytes has {read:?} of {sizes:?}");
+    }
     Ok(())
 }
