@@ -29,11 +29,13 @@ pub(crate) fn run(seed: u64, checks: &mut Checks) {
         .and_then(|()| store::drill(rng, &mut views))
         .and_then(|()| watchers::drill_hub(rng, &views))
         .and_then(|()| watchers::drill_observer(&views))
+        .and_then(|()| watchers::drill_stall())
         .and_then(|()| disk_space::drill(rng))
         .and_then(|()| sponsor::drill(rng))
         .and_then(|()| if rng.permille(100) { store::drill_large_txn(rng) } else { Ok(()) })
         .and_then(|()| views.chunks(15).try_for_each(|views| watchers::drill_sizes(rng, views)))
         .and_then(|()| store::drill_import(rng))
+        .and_then(|()| views.iter().try_for_each(|view| store::drill_unread(rng, view)))
         .and_then(|()| background::drill(rng));
     if let Err(text) = result {
         checks.report(Checker::Drills, format!("in a drill, {text}"));
