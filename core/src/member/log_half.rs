@@ -226,6 +226,8 @@ impl LogHalf {
         // Connect first, so that a connection exists before any message is sent to a new member.
         self.connect(out);
         self.route(now, out);
+        // A sole voter has confirmed its read round within this flush.
+        self.send_lease_answers(now, out);
         self.report_durable(out);
         self.stop_if_removed(out);
         self.check_invariants();

@@ -83,7 +83,8 @@ impl LogHalf {
         let Leases { clock, asked, confirmed, answers, open, blocked_until, .. } = &self.leases;
         clock.check(now);
         let leads = self.consensus.status().leader == Some(self.member);
-        assert!(leads || *open == answers.len(), "a follower keeps lease calls: {:?}", self.leases);
+        assert!(answers.is_empty(), "answers about leases wait for another flush: {answers:?}");
+        assert!(leads || *open == 0, "a follower keeps lease calls: {:?}", self.leases);
         assert!(asked.len() <= self.consensus.pending_reads(), "lease calls without a read: {asked:?}");
         assert!(confirmed.front().is_none_or(|of| of.0 > self.applied), "lease calls wait: {confirmed:?}");
         let timers = [self.reads.due(), self.v2_expiry.due(), self.auto_compaction.deadline()];
@@ -98,9 +99,6 @@ impl LogHalf {
         }
         self.append_due(now);
         self.send_lease_answers(now, out);
-        for (to, message) in core::mem::take(&mut self.leases.outbox) {
-            self.step_consensus(now, ConsensusInput::Lease { to, message }, out);
-        }
     }
 
     /// A leader makes one read for all calls. Another member sends them to the leader in one message.
@@ -143,7 +141,8 @@ impl LogHalf {
         self.leases.blocked_until = now.monotonic + BLOCKED_PAUSE;
     }
 
-    fn send_lease_answers(&mut self, now: Now, out: &mut Vec<LogEffect>) {
+    /// Also sends all other messages about leases.
+    pub(super) fn send_lease_answers(&mut self, now: Now, out: &mut Vec<LogEffect>) {
         let answers = core::mem::take(&mut self.leases.answers);
         self.leases.open -= answers.len();
         let mut theirs: BTreeMap<MemberId, Vec<Answered>> = BTreeMap::new();
@@ -158,6 +157,9 @@ impl LogHalf {
             for answers in answers.chunks(CALLS_PER_MESSAGE) {
                 self.leases.outbox.push((to, LeaseMessage::Reply(answers.to_vec())));
             }
+        }
+        for (to, message) in core::mem::take(&mut self.leases.outbox) {
+            self.step_consensus(now, ConsensusInput::Lease { to, message }, out);
         }
     }
 
