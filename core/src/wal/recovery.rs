@@ -309,6 +309,11 @@ impl Recovery {
                     return Err(corrupt(end.position, what));
                 }
                 self.name_end(previous);
+                // The header also names the ends of the empty segments that it skips. A crash may have cut
+                // off the `TornTail` records for them.
+                self.ends.retain(|end| {
+                    end.position.segment <= previous.segment || end.position.offset > RECORDS_START as u64
+                });
                 self.check_ends()?;
                 self.on_segment_header(segment_header, position)?;
             } else {

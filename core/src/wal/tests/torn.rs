@@ -207,6 +207,24 @@ fn torn_write_after_a_cut_is_cut_too() {
     }
 }
 
+#[test]
+fn log_survives_many_torn_starts_in_a_row() {
+    let start = |disk: &Disk| Unsynced::new(disk, &disk.recover().unwrap().planner.seal().unwrap().1);
+    let (batch, ..) = batch(false);
+    let mut torn = batch.sector_subsets().find(|disk| disk.recover().unwrap().torn_tail.is_some()).unwrap();
+    let entries = torn.recover().unwrap().entries;
+    for _ in 0..10 {
+        let fresh = start(&torn);
+        torn = fresh.before.clone();
+        fresh.landed(0..RECORDS_START, &mut torn);
+    }
+    let last = start(&torn);
+    assert!(last.to > RECORDS_START + SECTOR, "the torn tails must fill more than one sector");
+    for disk in last.sector_subsets() {
+        assert_torn_tail(&disk, &entries, &[]);
+    }
+}
+
 /// Three synced segments. All writes except the last are recorded as synced. Returns the newest recorded
 /// position.
 fn long_log() -> (Disk, SegmentId, usize) {
