@@ -99,6 +99,21 @@ fn appended(member: &Member, index: u64) -> Option<Command> {
 }
 
 #[test]
+fn a_sole_voter_answers_a_keepalive_in_the_flush_of_its_arrival() {
+    let mut member = Member::starting_among(1, MemberSettings::default());
+    member.durable();
+    member.pass(2 * ELECTION_TIMEOUT);
+    // The vote, then the first entry of the term.
+    member.durable();
+    member.durable();
+    assert_eq!(member.half.status().committed, LogIndex(2), "the member must lead");
+    let lease = Lease { ttl_s: 5, granted: LogIndex(1), remaining_s: None };
+    applied(&mut member, vec![LeaseChange::Is(LEASE, lease)], 2);
+    let local_id = member.request(keep_alive(), None);
+    assert_eq!(replies(&member.take_effects()), [(local_id, whole())]);
+}
+
+#[test]
 fn a_follower_forwards_keepalives_and_retries_with_a_new_id() {
     let mut member = Member::following(MemberSettings::default());
     let local_id = member.request(keep_alive(), None);

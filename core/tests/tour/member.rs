@@ -22,7 +22,7 @@ use std::time::Duration;
 
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// Member 1 of three. The test sends it messages as member 2.
+/// Member 1, usually of three. The test sends it messages as member 2.
 pub(crate) struct Member {
     pub(crate) half: LogHalf,
     pub(crate) now: Duration,
@@ -51,7 +51,11 @@ pub(crate) fn consensus_settings(member: MemberId, incarnation: Incarnation) -> 
 
 impl Member {
     pub(crate) fn starting(settings: MemberSettings) -> Self {
-        let founders: Vec<_> = (1..=3).map(|id| (MemberId(id), Vec::new())).collect();
+        Self::starting_among(3, settings)
+    }
+
+    pub(crate) fn starting_among(voters: u64, settings: MemberSettings) -> Self {
+        let founders: Vec<_> = (1..=voters).map(|id| (MemberId(id), Vec::new())).collect();
         let (entries, configuration): (_, Configuration) = bootstrap_entries(&founders);
         let identity = Identity { cluster: ClusterId(1), member: MemberId(1) };
         let recovered = Planner::bootstrap(
