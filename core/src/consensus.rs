@@ -355,6 +355,10 @@ impl Consensus {
             leader.advance_commit(shared);
             leader.reconfigure(shared, out);
             leader.transfer_if_removed(shared);
+            if shared.configuration().voters.len() == 1 {
+                // No reply may ever come for a round that began before the other voters were removed.
+                leader.finish_round(shared, out);
+            }
             leader.rounds.take(&mut shared.reads);
             if leader.begin_round(shared, out) {
                 leader.send_heartbeats(shared, out);

@@ -1,7 +1,9 @@
 //! A cluster of one member needs no special case: the member's own vote and entries count once they are
 //! durable.
 
-use crate::world::World;
+use crate::world::{ELECTION_TIMEOUT, World};
+use quorate_core::consensus::MembershipChange;
+use quorate_core::types::MemberId;
 
 #[test]
 fn a_single_member_commits_once_its_entry_is_durable() {
@@ -27,4 +29,18 @@ fn a_single_member_commits_once_its_entry_is_durable() {
     12ms n1 read 1:1:2
            read 1:1:2 ready at 3
     ");
+}
+
+#[test]
+fn a_leader_serves_reads_after_it_removes_the_only_other_voter() {
+    let mut world = World::new(2);
+    world.elect(1);
+    world.run(ELECTION_TIMEOUT);
+    world.isolate(2);
+    world.read(1);
+    assert_eq!(world.reads_answered, 0, "the round waits for n2");
+    world.change(1, MembershipChange::Remove(MemberId(2)));
+    world.settle();
+    world.read(1);
+    assert_eq!(world.reads_answered, 2);
 }
