@@ -150,10 +150,7 @@ impl Display for Outcome {
 
 impl Display for Refused {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Other(reason) => f.write_str(reason),
-            _ => write!(f, "{self:?}"),
-        }
+        if let Self::Other(reason) = self { f.write_str(reason) } else { write!(f, "{self:?}") }
     }
 }
 

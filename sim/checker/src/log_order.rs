@@ -114,10 +114,8 @@ impl<'a> LogOrder<'a> {
             let mark = if number + 1 == place { '>' } else { ' ' };
             let what = match entry.step {
                 Step::Operation(op) => {
-                    match self.history.operations.iter().find(|operation| operation.id == op) {
-                        Some(operation) => operation.to_string(),
-                        None => format!("operation {op}"),
-                    }
+                    let operation = self.history.operations.iter().find(|operation| operation.id == op);
+                    operation.map_or_else(|| format!("operation {op}"), ToString::to_string)
                 }
                 Step::Expired(lease) => format!("lease {lease:x} expires"),
                 Step::NoSpace(raised) => format!("NOSPACE {}", if raised { "raised" } else { "disarmed" }),
@@ -273,10 +271,8 @@ impl<'a> LogOrder<'a> {
     /// The last place at which everything that a response needs can still be read. `None`: it was never
     /// readable.
     pub(crate) fn last_uncompacted(&self, request: &Request, response: &Response) -> Option<LogPlace> {
-        match oldest_read(request, response).and_then(|oldest| self.compacted_at(oldest)) {
-            Some(compacted) => compacted.checked_sub(1),
-            None => Some(self.end()),
-        }
+        let compacted = oldest_read(request, response).and_then(|oldest| self.compacted_at(oldest));
+        compacted.map_or(Some(self.end()), |compacted| compacted.checked_sub(1))
     }
 }
 
@@ -295,11 +291,7 @@ fn oldest_read(request: &Request, response: &Response) -> Option<i64> {
         (Request::Range(range), _) => Some(range.revision).filter(|&revision| revision > 0),
         (Request::Txn(txn), Response::Txn { succeeded, responses, .. }) => {
             let branch = if *succeeded { &txn.success } else { &txn.failure };
-            branch
-                .iter()
-                .zip(responses)
-                .filter_map(|(request, response)| oldest_read(request, response))
-                .min()
+            branch.iter().zip(responses).filter_map(|(op, response)| oldest_read(op, response)).min()
         }
         _ => None,
     }

@@ -355,14 +355,8 @@ impl Execution<'_> {
             create_revision: before.as_ref().map_or(self.at + 1, |kv| kv.create_revision),
             mod_revision: self.at + 1,
             version: before.as_ref().map_or(0, |kv| kv.version) + 1,
-            value: match &before {
-                Some(kv) if put.ignore_value => kv.value.clone(),
-                _ => put.value.clone(),
-            },
-            lease: match &before {
-                Some(kv) if put.ignore_lease => kv.lease,
-                _ => put.lease,
-            },
+            value: before.as_ref().filter(|_| put.ignore_value).map_or(&put.value, |kv| &kv.value).clone(),
+            lease: before.as_ref().filter(|_| put.ignore_lease).map_or(put.lease, |kv| kv.lease),
         };
         self.change(put.key.clone(), Some(kv));
         Response::Put { revision: self.revision(), prev_kv: before.filter(|_| put.prev_kv) }

@@ -142,10 +142,7 @@ impl<'a> History<'a> {
 
 impl<'a> Operation<'a> {
     pub(crate) const fn response(&self) -> Option<&'a Response> {
-        match self.outcome {
-            Outcome::Ok { response, .. } => Some(response),
-            _ => None,
-        }
+        if let Outcome::Ok { response, .. } = self.outcome { Some(response) } else { None }
     }
 }
 

@@ -129,11 +129,8 @@ impl<'a> WatchCheck<'a> {
 
     /// Compares the events of one revision with the model's.
     fn check_group(&self, number: usize, place: Place, revision: i64, group: &[Event]) -> Checked {
-        let due: Vec<_> = self
-            .model
-            .events(revision)
-            .filter(|event| wants(self.watch.request, &event.kv.key, event.deleted))
-            .collect();
+        let is_wanted = |event: &Event| wants(self.watch.request, &event.kv.key, event.deleted);
+        let due = Vec::from_iter(self.model.events(revision).filter(is_wanted));
         if due.len() != group.len() || !due.iter().zip(group).all(|(due, got)| same_change(due, got)) {
             let found = |event: &Event| due.iter().any(|due| same_change(due, event));
             let came = |due: &Event| group.iter().any(|got| same_change(due, got));
@@ -258,10 +255,7 @@ impl<'a> WatchCheck<'a> {
 }
 
 fn events(delivery: &Delivery) -> &[Event] {
-    match delivery {
-        Delivery::Events { events, .. } => events,
-        _ => &[],
-    }
+    if let Delivery::Events { events, .. } = delivery { events } else { &[] }
 }
 
 /// For a deletion, only the key and the revision are valid.

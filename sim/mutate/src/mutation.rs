@@ -22,10 +22,7 @@ pub enum Kind {
 
 impl Kind {
     pub fn name(self) -> String {
-        match self {
-            Self::Forced(value) => value.to_string(),
-            _ => format!("{self:?}").to_lowercase(),
-        }
+        if let Self::Forced(value) = self { value.to_string() } else { format!("{self:?}").to_lowercase() }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::totals::Totals;
 use super::{CLEAN, UNDECIDED, VIOLATION};
+use crate::checks::ensure::ensure;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -135,12 +136,9 @@ impl Merged {
         let (campaign, count) = (first.campaign.clone(), first.shard.count);
         let mut merged = Self { campaign, totals: Totals::default(), shards: BTreeSet::new(), count };
         for shard in shards {
-            if (&shard.campaign, shard.shard.count) != (&merged.campaign, count) {
-                return Err(format!("{first} and {shard} belong to different campaigns"));
-            }
-            if !merged.shards.insert(shard.shard.number) {
-                return Err(format!("{shard} is given twice"));
-            }
+            let is_same = (&shard.campaign, shard.shard.count) == (&merged.campaign, count);
+            ensure!(is_same, "{first} and {shard} belong to different campaigns");
+            ensure!(merged.shards.insert(shard.shard.number), "{shard} is given twice");
             merged.totals.add(&shard.totals);
         }
         Ok(merged)
@@ -165,10 +163,8 @@ impl fmt::Display for Merged {
         }
         writeln!(f, "{seeds} of the seeds {:?}: {failed} failed", self.campaign.seeds)?;
         write!(f, "{}", self.totals)?;
-        match verdicts.keys().next() {
-            Some(seed) => writeln!(f, "To see the first: {} --seed {seed} --explain", self.campaign.options),
-            None => Ok(()),
-        }
+        let Some(seed) = verdicts.keys().next() else { return Ok(()) };
+        writeln!(f, "To see the first: {} --seed {seed} --explain", self.campaign.options)
     }
 }
 

@@ -52,7 +52,7 @@ impl ApplyObserver for ApplyRecorder {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct AuthChecks {
     rng: Rng,
     /// The rules after each entry that changed them.
@@ -72,16 +72,8 @@ pub(crate) struct AuthChecks {
 
 impl AuthChecks {
     pub fn new(seed: u64) -> Self {
-        Self {
-            rng: Rng::new(seed, Purpose::Auth, 1),
-            rules: BTreeMap::from([(LogIndex(0), Rules::default())]),
-            verdicts: BTreeMap::new(),
-            denied: BTreeSet::new(),
-            callers: BTreeMap::new(),
-            tokens: BTreeMap::new(),
-            applied: Applied::default(),
-            decided: LogIndex(0),
-        }
+        let rules = BTreeMap::from([(LogIndex(0), Rules::default())]);
+        Self { rng: Rng::new(seed, Purpose::Auth, 1), rules, ..Self::default() }
     }
 
     pub fn observer(&self) -> Box<dyn ApplyObserver> {

@@ -75,7 +75,7 @@ impl Facts {
 }
 
 /// Runs the invariants and keeps the first violation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Checks {
     pub facts: Facts,
     /// Members of a lost cluster. They are not checked, because the invariants only hold among the members of
@@ -91,12 +91,8 @@ type Verdict = Result<(), (Checker, Text)>;
 
 impl Checks {
     pub fn new(members: usize, ignored: Option<Checker>) -> Self {
-        Self {
-            facts: Facts { members: vec![Mirror::default(); members], ..Facts::default() },
-            strangers: BTreeSet::new(),
-            ignored,
-            found: None,
-        }
+        let facts = Facts { members: vec![Mirror::default(); members], ..Facts::default() };
+        Self { facts, ignored, ..Self::default() }
     }
 
     /// Adds a member.

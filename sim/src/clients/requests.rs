@@ -82,10 +82,7 @@ pub fn lease_request(long: Option<i64>, rng: &mut Rng) -> Request {
         return Request::LeaseGrant { lease, ttl_s: rng.between(10, 40).cast_signed() };
     }
     // 0 means no lease.
-    let lease = match lease(rng) {
-        0 => LEASES.cast_signed(),
-        id => id,
-    };
+    let lease = Some(lease(rng)).filter(|id| *id != 0).unwrap_or(LEASES.cast_signed());
     match rng.below(20) {
         0..=5 => Request::LeaseGrant { lease, ttl_s: rng.between(1, 6).cast_signed() },
         6 | 7 => Request::LeaseRevoke { lease },

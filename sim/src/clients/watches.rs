@@ -166,9 +166,8 @@ impl Frontend<'_> {
             false if fragments.is_empty() => Delivery::Progress { revision },
             false => Delivery::Events { revision, events: std::mem::take(fragments) },
             true if response.compact_revision > 0 => {
-                if self.world.now < self.sessions.compaction_until {
-                    self.world.fault_counters.mattered(FaultClass::Compaction);
-                }
+                let is_recent = self.world.now < self.sessions.compaction_until;
+                self.world.fault_counters.mattered_if(FaultClass::Compaction, is_recent);
                 Delivery::Compacted { compact_revision: response.compact_revision }
             }
             // The caller has lost its permission.

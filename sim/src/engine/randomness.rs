@@ -62,6 +62,13 @@ pub struct Rng {
     is_new: bool,
 }
 
+/// A placeholder, which each constructor replaces by a stream of the run's seed.
+impl Default for Rng {
+    fn default() -> Self {
+        Self::new(0, Purpose::Host, 0)
+    }
+}
+
 impl Rng {
     /// The stream for one purpose of one member or client (`part`).
     pub fn new(seed: u64, purpose: Purpose, part: u64) -> Self {

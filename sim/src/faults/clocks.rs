@@ -45,9 +45,8 @@ impl ClockFaults {
         if let Some(class) = self.walls.get(&member).filter(|_| role == Role::Leader) {
             world.fault_counters.mattered(*class);
         }
-        if world.members[member].clock.drift_ppm() != 0 {
-            world.fault_counters.mattered(FaultClass::ClockDrift);
-        }
+        let drifts = world.members[member].clock.drift_ppm() != 0;
+        world.fault_counters.mattered_if(FaultClass::ClockDrift, drifts);
     }
 }
 

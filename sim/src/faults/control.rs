@@ -70,9 +70,8 @@ impl Control<'_> {
         }
         if let Some(write) = process.writes.front() {
             self.world.fault_counters.fired(FaultClass::SplitWrite);
-            if process.durable.hard_state && write.carries.entries && !write.carries.hard_state {
-                self.world.fault_counters.mattered(FaultClass::SplitWrite);
-            }
+            let is_split = process.durable.hard_state && write.carries.entries && !write.carries.hard_state;
+            self.world.fault_counters.mattered_if(FaultClass::SplitWrite, is_split);
         }
         self.world.trace.record(|recording| recording.add_death(self.world.now, member, power_lost));
         self.world.checks.on_crash(member);

@@ -50,9 +50,9 @@ impl DirectoryFaults {
                     world.parameters.wal.segment_bytes,
                 );
             }
-            Directory::State => SimStore::new(),
-            Directory::EarlierState => self.earlier.remove(&member).unwrap_or_else(SimStore::new),
-            Directory::OtherState => other.unwrap_or_else(SimStore::new),
+            Directory::State => SimStore::default(),
+            Directory::EarlierState => self.earlier.remove(&member).unwrap_or_default(),
+            Directory::OtherState => other.unwrap_or_default(),
         };
         host.mislaid.state = Some(std::mem::replace(&mut host.store, state));
     }

@@ -59,15 +59,11 @@ impl Simulation {
                 }
             }
             Fault::Kill { member, down_ms, at_write: false } => {
-                if world.members.is_busy(member) {
-                    world.fault_counters.mattered(class);
-                }
+                world.fault_counters.mattered_if(class, world.members.is_busy(member));
                 control!(self).kill(member, Some(down_ms * MILLISECOND));
             }
             Fault::KillAll { down_ms } => {
-                if !self.sessions.ops.is_empty() {
-                    self.world.fault_counters.mattered(class);
-                }
+                self.world.fault_counters.mattered_if(class, !self.sessions.ops.is_empty());
                 for member in 0..self.world.members.len() {
                     let down =
                         down_ms * MILLISECOND + self.world.members[member].rng.below(200 * MILLISECOND);
@@ -75,9 +71,7 @@ impl Simulation {
                 }
             }
             Fault::Pause { member, ms } => {
-                if world.members[member].leads() {
-                    world.fault_counters.mattered(class);
-                }
+                world.fault_counters.mattered_if(class, world.members[member].leads());
                 world.members[member].paused += 1;
                 world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
@@ -95,9 +89,7 @@ impl Simulation {
                 let writes = |member: &usize| {
                     world.members[*member].process.as_ref().is_some_and(|process| !process.writes.is_empty())
                 };
-                if struck.iter().copied().filter(writes).count() > 1 {
-                    world.fault_counters.mattered(class);
-                }
+                world.fault_counters.mattered_if(class, struck.iter().copied().filter(writes).count() > 1);
                 for member in struck {
                     let host = &mut world.members[member];
                     let at = host.rng.below(within_ms * MILLISECOND);
@@ -132,9 +124,7 @@ impl Simulation {
                 let host = &mut world.members[member];
                 let rot = host.store.rot_journal(&mut host.store_rng);
                 world.log(|| about!([member], "the journal of {member} rots: {rot:?}"));
-                if rot != JournalRot::Nothing {
-                    world.fault_counters.mattered(class);
-                }
+                world.fault_counters.mattered_if(class, rot != JournalRot::Nothing);
                 control!(self).kill(member, Some(down_ms * MILLISECOND));
             }
             Fault::LoseSync { member, down_ms, at_release: true } => {
@@ -266,9 +256,8 @@ impl Control<'_> {
         let host = &mut self.world.members[member];
         // The earlier state could lack the mark of a diverged or lost state.
         let is_marked = memory_rot.any || host.state_lost || host.unreadable;
-        if has_run && !is_marked && host.store.lose_newest_sync() {
-            self.world.fault_counters.mattered(FaultClass::LoseSync);
-        }
+        let is_lost = has_run && !is_marked && host.store.lose_newest_sync();
+        self.world.fault_counters.mattered_if(FaultClass::LoseSync, is_lost);
     }
 
     fn rot_log(&mut self, member: usize) {

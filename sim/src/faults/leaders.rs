@@ -56,9 +56,7 @@ impl LeaderFaults {
             world.fault_counters.fired(FaultClass::SlowStorm);
         }
         self.storm_victims += 1;
-        if self.storm_victims > 1 {
-            world.fault_counters.mattered(FaultClass::Storm);
-        }
+        world.fault_counters.mattered_if(FaultClass::Storm, self.storm_victims > 1);
         let host = &mut world.members[member];
         let at = host.rng.below(self.storm.1);
         let down = host.rng.long_tail(20 * MILLISECOND, 1_500 * MILLISECOND);

@@ -63,9 +63,7 @@ pub fn schedule(seed: u64) -> Schedule {
         faults.push(ScheduledFault { at_ms: 0, fault: Fault::Tiny });
     }
     if stormy {
-        for at_ms in [4_000, 18_000, 32_000] {
-            faults.push(ScheduledFault { at_ms, fault: storm(&mut rng) });
-        }
+        faults.extend([4_000, 18_000, 32_000].map(|at_ms| ScheduledFault { at_ms, fault: storm(&mut rng) }));
     }
     if rng.permille(LAGGING_PERMILLE) {
         for at_ms in [5_000, 16_000, 27_000, 38_000] {
@@ -243,10 +241,8 @@ fn draw(rng: &mut Rng, allowed: &[u64], members: usize, condemned: &[usize]) -> 
         4 => Fault::OneWay { member, inbound: rng.permille(500), ms },
         5 => Fault::Symmetric { side: rng.between(1, (1 << members) - 2), ms },
         6 => Fault::Bridge { middle: member, ms },
-        7 => match rng.below(2) {
-            0 => Fault::Star { middle: member, ms },
-            _ => Fault::Chain { first: member, ms },
-        },
+        7 if rng.below(2) == 0 => Fault::Star { middle: member, ms },
+        7 => Fault::Chain { first: member, ms },
         8 => Fault::Loss { permille: rng.between(10, 300), ms },
         9 => Fault::Duplicate { permille: rng.between(20, 400), ms },
         10 => Fault::Reorder { permille: rng.between(20, 400), spread_ms: rng.long_tail(2, 400), ms },

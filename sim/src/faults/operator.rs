@@ -318,9 +318,7 @@ impl Operator {
         let members = &world.members;
         let is_cut =
             members.alive().any(|a| members.alive().any(|b| a != b && world.network.cut(a, b).is_some()));
-        if class != FaultClass::Reconfigure || is_cut {
-            world.fault_counters.mattered(class);
-        }
+        world.fault_counters.mattered_if(class, class != FaultClass::Reconfigure || is_cut);
     }
 
     /// Compares the responses to membership changes with the log: a successful change is in the log once,

@@ -117,9 +117,8 @@ impl Scenarios {
                 Self::isolate(control.world, item, &[leader]);
             }
             Step::Read => {
-                if active.is_replaced && control.world.members[leader].leads() {
-                    control.world.fault_counters.mattered(FaultClass::DeposedRead);
-                }
+                let is_deposed = active.is_replaced && control.world.members[leader].leads();
+                control.world.fault_counters.mattered_if(FaultClass::DeposedRead, is_deposed);
                 control.sessions.read_as_world(control.world, leader);
             }
             Step::KillFollower => drop(control.kill(follower, Some(MOMENT))),
@@ -193,9 +192,8 @@ impl Scenarios {
     fn end(&mut self, world: &mut World) {
         let Active { item, scenario, kept, .. } = self.active.take().expect("a scenario is active");
         world.network.remove_disturbance(item as u64);
-        if scenario == LateForwards && !kept.is_empty() {
-            world.fault_counters.mattered(FaultClass::LateForwards);
-        }
+        let is_late = scenario == LateForwards && !kept.is_empty();
+        world.fault_counters.mattered_if(FaultClass::LateForwards, is_late);
         Self::deliver_late(world, kept);
     }
 
@@ -246,9 +244,7 @@ impl Scenarios {
             };
             let old: Vec<Envelope> =
                 active.kept.extract_if(.., |reply| answered(&reply.message).iter().any(reuses)).collect();
-            if !old.is_empty() {
-                world.fault_counters.mattered(FaultClass::OldReplies);
-            }
+            world.fault_counters.mattered_if(FaultClass::OldReplies, !old.is_empty());
             Self::deliver_late(world, old);
         }
         is_held

@@ -132,12 +132,9 @@ impl SnapshotFaults {
             SnapshotEvent::Sending { .. } => world.fault_counters.fired(FaultClass::Snapshot),
             SnapshotEvent::Installed { .. } => {
                 world.fault_counters.mattered(FaultClass::Snapshot);
-                if world.phase == Phase::Converging {
-                    world.fault_counters.mattered(FaultClass::LateReturn);
-                }
-                if world.phase == Phase::Returning && liveness.is_returning(member) {
-                    world.fault_counters.mattered(FaultClass::SlowReturn);
-                }
+                world.fault_counters.mattered_if(FaultClass::LateReturn, world.phase == Phase::Converging);
+                let returns = world.phase == Phase::Returning && liveness.is_returning(member);
+                world.fault_counters.mattered_if(FaultClass::SlowReturn, returns);
                 world.members[member].diverged = false;
                 world.members[member].unreadable = false;
                 world.members[member].state_lost = false;

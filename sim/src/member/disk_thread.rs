@@ -54,9 +54,8 @@ impl Simulation {
         let Some(write) = process.writes.front_mut() else { return };
         let is_sync = |op: &WalOp| matches!(op, WalOp::Sync { .. } | WalOp::SyncDirectory);
         while let Some(op) = write.ops.front().filter(|op| !is_sync(op)) {
-            if tiny && matches!(op, WalOp::Create { .. } | WalOp::Recycle { .. }) {
-                self.world.fault_counters.mattered(FaultClass::Tiny);
-            }
+            let rolls_over = tiny && matches!(op, WalOp::Create { .. } | WalOp::Recycle { .. });
+            self.world.fault_counters.mattered_if(FaultClass::Tiny, rolls_over);
             host.disk.full = host.faults.full > 0;
             match host.disk.apply(op) {
                 Ok(()) => drop(write.ops.pop_front()),
@@ -98,9 +97,7 @@ impl Simulation {
         host.disk.failing_sync = false;
         match (synced, failing) {
             (Err(DiskError::SyncFailed), Some(down)) => {
-                if host.disk.is_dirty() {
-                    self.world.fault_counters.mattered(FaultClass::FsyncError);
-                }
+                self.world.fault_counters.mattered_if(FaultClass::FsyncError, host.disk.is_dirty());
                 return self.world.fail_disk(member, down);
             }
             (Ok(()), _) => {}
@@ -112,12 +109,10 @@ impl Simulation {
         if write.ops.is_empty() {
             let write = process.writes.pop_front().expect("it was there");
             process.durable = write.carries;
-            if write.slowed && write.carries.hard_state && self.leader_faults.is_storming() {
-                self.world.fault_counters.mattered(FaultClass::SlowStorm);
-            }
-            if write.slowed && self.world.now - write.begun > self.world.parameters.heartbeat {
-                self.world.fault_counters.mattered(FaultClass::SlowDisk);
-            }
+            let delays_vote = write.slowed && write.carries.hard_state && self.leader_faults.is_storming();
+            self.world.fault_counters.mattered_if(FaultClass::SlowStorm, delays_vote);
+            let is_late = write.slowed && self.world.now - write.begun > self.world.parameters.heartbeat;
+            self.world.fault_counters.mattered_if(FaultClass::SlowDisk, is_late);
             while let Some((_, end)) = process.ends.pop_front_if(|end| end.0 <= write.proves) {
                 host.proven = end.max(host.proven);
             }

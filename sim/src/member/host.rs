@@ -33,7 +33,7 @@ use std::{
     sync::Arc,
 };
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Member {
     pub id: MemberId,
     pub disk: SimDisk,
@@ -114,33 +114,10 @@ impl Member {
         Self {
             id: MemberId(part + 1),
             disk,
-            store: SimStore::new(),
-            state: StateNumber::default(),
-            receiving: None,
-            clock: MemberClock::default(),
-            process: None,
-            incarnation: 0,
-            lost: false,
-            has_run: false,
-            moves: 0,
-            has_lost_store: false,
-            state_lost: false,
-            mislaid: Mislaid::default(),
-            names_members: false,
-            diverged: false,
-            unreadable: false,
-            paused: 0,
-            running_since: None,
-            faults: HostFaults::default(),
-            stall: 0,
-            wiped: false,
-            left_behind: false,
-            joining: None,
-            initial_cluster: None,
             rng: Rng::new(seed, Purpose::Host, part),
             disk_rng: Rng::new(seed, Purpose::Disk, part),
             store_rng: Rng::new(seed, Purpose::Store, part),
-            proven: (SegmentId(0), 0),
+            ..Self::default()
         }
     }
 
@@ -160,7 +137,7 @@ impl Member {
     pub fn wipe(&mut self) {
         let garbage = std::mem::take(&mut self.disk).garbage;
         self.disk.garbage = garbage;
-        (self.store, self.state, self.receiving) = (SimStore::new(), StateNumber::default(), None);
+        (self.store, self.state, self.receiving) = (SimStore::default(), StateNumber::default(), None);
         self.proven = (SegmentId(0), 0);
         self.wiped = true;
     }
@@ -414,6 +391,12 @@ impl FaultCounters {
 
     pub fn mattered(&mut self, class: FaultClass) {
         *self.mattered.entry(class).or_default() += 1;
+    }
+
+    pub fn mattered_if(&mut self, class: FaultClass, has_mattered: bool) {
+        if has_mattered {
+            self.mattered(class);
+        }
     }
 
     /// The fault that explains a failed read with this reason, if any.

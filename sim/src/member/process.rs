@@ -106,9 +106,7 @@ impl Simulation {
         }
         steps.step_log(checks, &mut process.log, now, None, &mut out);
         let more = !process.inbox.is_empty();
-        if more && host.turn_delay() > 0 {
-            self.world.fault_counters.mattered(FaultClass::SlowCpu);
-        }
+        self.world.fault_counters.mattered_if(FaultClass::SlowCpu, more && host.turn_delay() > 0);
         for effect in &out {
             if let LogEffect::State(ToStateHalf::Install { last, .. }) = effect {
                 self.world.checks.on_install(member, *last);

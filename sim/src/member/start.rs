@@ -108,10 +108,7 @@ impl Simulation {
             }
             _ => Ok(None),
         };
-        let (machine, state) = match machine {
-            Ok(machine) => (machine, state),
-            Err(failed) => (None, Err(failed)),
-        };
+        let (machine, state) = machine.map_or_else(|failed| (None, Err(failed)), |machine| (machine, state));
         if host.faults.short > 0 {
             host.store.fail_read(0);
         }
@@ -330,12 +327,8 @@ impl World {
             || (host.diverged && found == StateFound::Damaged)
             || host.mislaid.state.is_some()
         {
-            if host.store.has_rot() {
-                self.fault_counters.mattered(FaultClass::RowRot);
-            }
-            if host.mislaid.state.is_some() {
-                self.fault_counters.mattered(FaultClass::Mislay);
-            }
+            self.fault_counters.mattered_if(FaultClass::RowRot, host.store.has_rot());
+            self.fault_counters.mattered_if(FaultClass::Mislay, host.mislaid.state.is_some());
             return true;
         }
         let checker = if found == StateFound::Damaged { Checker::Health } else { Checker::StateBehindLog };

@@ -36,15 +36,17 @@ pub struct SimStore {
     pub is_suspect: bool,
 }
 
-impl SimStore {
-    pub fn new() -> Self {
+impl Default for SimStore {
+    fn default() -> Self {
         let states = vec![MemoryStore::default()];
         Self { states, journal: 0, lost: false, earlier: None, is_suspect: false }
     }
+}
 
+impl SimStore {
     /// A copy, as if an operator had copied the directory.
     pub fn copied(&self) -> Self {
-        Self { states: vec![self.newest().clone()], ..Self::new() }
+        Self { states: vec![self.newest().clone()], ..Self::default() }
     }
 
     fn newest(&self) -> &MemoryStore {
@@ -170,7 +172,7 @@ impl SimStore {
 
     /// Replaces the store by an empty one.
     pub fn reset(&mut self) {
-        *self = Self { states: vec![self.newest().emptied()], ..Self::new() };
+        *self = Self { states: vec![self.newest().emptied()], ..Self::default() };
     }
 }
 
@@ -206,7 +208,7 @@ mod tests {
     fn a_crash_leaves_a_prefix_with_all_synced_batches() {
         for seed in 0..200 {
             let mut rng = Rng::new(seed, Purpose::Store, 0);
-            let mut store = SimStore::new();
+            let mut store = SimStore::default();
             let synced = rng.between(3, 40).cast_signed();
             let last = synced + rng.below(40).cast_signed();
             for revision in 3..=last {

@@ -100,7 +100,7 @@ impl World {
             }
             StoreWork::BeginState { state, anew } => {
                 if anew || host.receiving.as_ref().is_none_or(|(number, _)| *number != state) {
-                    host.receiving = Some((state, SimStore::new()));
+                    host.receiving = Some((state, SimStore::default()));
                 }
                 StoreDone::StateBegun { reader: host.receiving.as_ref().expect("made above").1.reader() }
             }

@@ -61,15 +61,12 @@ impl Sample {
 
     /// A cell for each of [`Self::COLUMNS`].
     pub fn cells(&self) -> [String; 9] {
+        let Self { first, last, .. } = self;
         [
             Lane::Member(self.member).to_string(),
             self.role_text(),
             self.term.to_string(),
-            if self.last < self.first {
-                format!("after {}", self.last)
-            } else {
-                format!("{} to {}", self.first, self.last)
-            },
+            if last < first { format!("after {last}") } else { format!("{first} to {last}") },
             self.synced.to_string(),
             self.committed.to_string(),
             self.applied.to_string(),
@@ -131,9 +128,7 @@ impl Recording {
     }
 
     pub(super) fn tracker(&mut self, member: usize) -> &mut Tracker {
-        if self.trackers.len() <= member {
-            self.trackers.resize_with(member + 1, Tracker::default);
-        }
+        self.trackers.resize_with(self.trackers.len().max(member + 1), Tracker::default);
         &mut self.trackers[member]
     }
 

@@ -13,10 +13,6 @@ fn quiet() -> Schedule {
     Schedule { seed: 1, members: 3, chaos_end_ms: 5_000, horizon: Some(6 * SECOND), ..Schedule::default() }
 }
 
-fn report_of(schedule: &Schedule) -> Report {
-    Report::of(schedule, None, &run(schedule, None, None), "the command".into())
-}
-
 #[test]
 fn recording_does_not_change_a_run() {
     for seed in 0..crate::tests::runs(1, 3) {
@@ -60,7 +56,7 @@ fn the_walk_finds_both_entries_and_the_late_vote_behind_them() {
 
 #[test]
 fn a_page_stands_alone_and_ends_with_the_command() {
-    let mut report = report_of(&quiet());
+    let mut report = Report::of(&quiet(), None, &run(&quiet(), None, None), "the command".into());
     assert!(report.explanation().starts_with("NO PROPERTY WAS BROKEN\n"));
     assert!(report.explanation().ends_with("To reproduce: the command\n"));
     assert!(!report.recording.notes.iter().any(|note| note.kind == Kind::Anomaly));

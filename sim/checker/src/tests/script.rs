@@ -136,16 +136,12 @@ pub(super) fn delete(key: &str) -> Request {
     Request::DeleteRange(DeleteRange { keys: Keys::one(key), prev_kv: false })
 }
 
-fn two_puts(a: &str, b: &str) -> Request {
-    Request::Txn(Txn { success: vec![put(a, "1"), put(b, "1")], ..Txn::default() })
-}
-
 /// Three writes to `a` and `b`, the last one to both: revisions 2, 3 and 4.
 pub(super) fn three_writes() -> Script {
     let mut script = Script::default();
     script.done(put("a", "first"));
     script.done(put("b", "second"));
-    script.done(two_puts("a", "b"));
+    script.done(Request::Txn(Txn { success: vec![put("a", "1"), put("b", "1")], ..Txn::default() }));
     script
 }
 

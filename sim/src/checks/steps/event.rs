@@ -92,10 +92,8 @@ impl Position {
 impl LogStep<'_> {
     /// The message of this step, which the member may have ignored.
     pub fn received(&self) -> Option<&Envelope> {
-        match self.input {
-            Some(LogInput::Peer(envelope)) if self.before.is_open => Some(envelope),
-            _ => None,
-        }
+        let LogInput::Peer(envelope) = self.input? else { return None };
+        self.before.is_open.then_some(envelope)
     }
 
     /// The message of this step, if the member has no right to ignore its sender.
@@ -126,10 +124,9 @@ impl LogStep<'_> {
     }
 
     pub fn sent(&self) -> impl Iterator<Item = &Envelope> {
-        self.effects.iter().filter_map(|effect| match effect {
-            LogEffect::Send(envelope) => Some(envelope),
-            _ => None,
-        })
+        self.effects
+            .iter()
+            .filter_map(|effect| if let LogEffect::Send(sent) = effect { Some(sent) } else { None })
     }
 
     pub fn wakes(&self) -> bool {
