@@ -165,6 +165,12 @@ impl Consensus {
             shared.election_at = shared.now + shared.settings.election_timeout;
             return shared.forget_leader(out);
         }
+        let is_alone = shared.election_at == shared.now;
+        if is_alone && matches!(&self.state, State::Candidate(votes) if !votes.contains_key(&member)) {
+            // Only the disk is late. Each new term needs another write, which may be late again.
+            shared.election_at = shared.now + shared.settings.election_timeout;
+            return self.ask_again(out);
+        }
         if !shared.settings.pre_vote {
             return self.become_candidate(false, out);
         }

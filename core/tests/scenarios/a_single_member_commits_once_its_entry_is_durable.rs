@@ -2,7 +2,7 @@
 //! durable.
 
 use crate::world::{ELECTION_TIMEOUT, World};
-use quorate_core::consensus::MembershipChange;
+use quorate_core::consensus::{MembershipChange, Role};
 use quorate_core::types::MemberId;
 
 #[test]
@@ -43,4 +43,15 @@ fn a_leader_serves_reads_after_it_removes_the_only_other_voter() {
     world.settle();
     world.read(1);
     assert_eq!(world.reads_answered, 2);
+}
+
+#[test]
+fn a_sole_voter_leads_although_its_vote_takes_several_election_timeouts() {
+    let mut world = World::new(1);
+    world.stall_disk(1);
+    world.run(ELECTION_TIMEOUT * 3);
+    assert_eq!((world.role(1), world.term(1)), (Role::Candidate, 2));
+    world.resume_disk(1);
+    world.settle();
+    assert_eq!((world.role(1), world.term(1)), (Role::Leader, 2));
 }

@@ -22,7 +22,8 @@ impl Campaigns {
         let may_lead = is_intact && members.is_voter(step.raft.member);
         let expires = step.wakes() && !step.before.leads && step.now >= step.before.election_at;
         check_timer(step, expires, may_lead)?;
-        if expires {
+        let waits_for_own_vote = step.before.is_alone && step.before.role == Role::Candidate;
+        if expires && !waits_for_own_vote {
             self.poll = may_lead.then(|| (step.now, BTreeMap::from([(step.raft.member, true)])));
         }
         self.poll.take_if(|_| after.term > step.before.term || after.leader.is_some() || step.installs());
