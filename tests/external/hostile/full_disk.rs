@@ -18,7 +18,7 @@ fn small_disk(fixture: &mut Fixture, member: usize, mebibytes: u64) -> Result<(N
     Ok((disk, folder))
 }
 
-/// Overwrites 100 keys with values that do not compress, until a put is rejected. Returns the number of puts.
+/// Overwrites 100 keys with values that do not compress, until the alarm is raised. Returns the number of puts.
 async fn fill(client: &Client) -> Result<usize> {
     let mut random = Random::new(1, 0);
     let value: bytes::Bytes = (0..MIB / 16).flat_map(|_| random.below(u64::MAX).to_le_bytes()).collect();
@@ -33,15 +33,26 @@ async fn fill(client: &Client) -> Result<usize> {
         }
         Ok(())
     };
-    let error = load::run(8, Until::Operations(10_000), put).await.err().context("the disk never fills")?;
-    ensure!(format!("{error:?}").contains(FULL), error);
-    wait_alarm(client, true).await?;
-    Ok(accepted.get())
+    // A burst is rejected before the disk is full. Its alarm may be over before a client sees it.
+    for _ in 0..1_000 {
+        let error =
+            load::run(8, Until::Operations(10_000), &put).await.err().context("the disk never fills")?;
+        ensure!(format!("{error:?}").contains(FULL), error);
+        if has_alarm(client).await? {
+            return Ok(accepted.get());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    bail!("puts are rejected without the NOSPACE alarm")
+}
+
+async fn has_alarm(client: &Client) -> Result<bool> {
+    Ok(client.status().await?.errors.concat().contains("NOSPACE"))
 }
 
 async fn wait_alarm(client: &Client, is_raised: bool) -> Result<()> {
-    let has_changed = async || Ok(client.status().await?.errors.concat().contains("NOSPACE") == is_raised);
-    eventually("the NOSPACE alarm changes", has_changed).await
+    let change = if is_raised { "the NOSPACE alarm is raised" } else { "the NOSPACE alarm is cleared" };
+    eventually(change, async || Ok(has_alarm(client).await? == is_raised)).await
 }
 
 /// Deletes the keys of [`fill`] through the first member, and waits until the alarm is cleared.
