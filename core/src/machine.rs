@@ -266,6 +266,11 @@ impl<R: StateReader> Machine<R> {
         self.behind.bytes() + self.applier.batch.bytes > self.limits.unpersisted_bytes
     }
 
+    /// Whether [`MachineEffect::Fatal`] has ended this machine.
+    pub(crate) const fn has_failed(&self) -> bool {
+        self.failed
+    }
+
     /// Handles one input. After [`MachineEffect::Fatal`], all inputs are ignored.
     pub fn step(&mut self, input: MachineInput<R>, out: &mut Vec<MachineEffect<R>>) {
         if self.failed {

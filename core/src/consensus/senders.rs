@@ -19,8 +19,9 @@ impl Consensus {
     /// Whether to handle a message. Reports one that no correct member sends.
     pub(super) fn accepts(&self, envelope: &Envelope, out: &mut Vec<ConsensusEffect>) -> bool {
         let Envelope { from, to, term, ref message } = *envelope;
-        // A member that has lost its state may know no other member.
-        let may_be_unknown = message.may_come_from_unknown() || self.configuration().voters.is_empty();
+        // A member that has lost its state may know no other member, or only the founders.
+        let lacks_members = self.shared.has_no_state || self.configuration().voters.is_empty();
+        let may_be_unknown = message.may_come_from_unknown() || lacks_members;
         if self.has_left(from, message) || (may_be_unknown && !self.knows(from) && !self.is_behind(message)) {
             return false;
         }

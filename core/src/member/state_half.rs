@@ -633,6 +633,7 @@ impl<R: StateReader> StateHalf<R> {
         };
         let fits = self.incoming.is_awaited()
             || self.machine.is_diverged()
+            || self.machine.has_failed()
             || self.committed.front().is_none_or(follows);
         assert!(fits, "the entries to apply do not follow {}", self.applied());
         self.outgoing.check_invariants();

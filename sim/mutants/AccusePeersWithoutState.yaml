@@ -1,0 +1,5 @@
+harm: A member that has lost its state reports the requests of newer members as invalid.
+changes:
+  - file: core/src/consensus/senders.rs
+    old: self.shared.has_no_state || self.configuration().voters.is_empty()
+    new: self.configuration().voters.is_empty()
