@@ -66,7 +66,7 @@ impl<R: StateReader> Scrubber<R> {
                 return Err((revision, failed));
             }
         };
-        let digest = walk.sum;
+        let digest = walk.digest();
         (self.walk, self.failed) = (None, None);
         Ok(Some((DigestOf::Keys { revision: hash.hash_revision, compacted: hash.compact_revision }, digest)))
     }

@@ -65,9 +65,9 @@ pub enum SnapshotEvent {
     Receiving { from: MemberId, last: LogId, resumed: bool },
     /// With `last`, the state is complete and will replace this member's.
     ReceivedChunk { bytes: usize, last: bool },
-    /// A chunk or the whole state differs from what the sender read. It is requested again.
+    /// A chunk differs from what the sender read. It is requested again.
     ReceivedBad { from: MemberId, what: String },
-    /// The state could not be stored. The next offer starts from the beginning.
+    /// The state could not be stored, or is damaged. The next offer starts from the beginning.
     NotStored { reason: String },
     /// The snapshot is not needed, because this member has reached the entry `last` through its log.
     NotNeeded { last: LogId },

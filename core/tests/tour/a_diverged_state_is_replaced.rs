@@ -68,6 +68,17 @@ fn scrubbing_detects_a_changed_value() {
 }
 
 #[test]
+fn scrubbing_detects_a_changed_index_although_the_row_is_in_memory() {
+    let mut cluster = cluster();
+    cluster.rot(2, "door", MemoryRot::Index);
+    cluster.put(1, "lamp", "off");
+    cluster.settle();
+    cluster.wake_states(Duration::from_secs(3_700));
+    assert!(cluster.trace().contains("a quorum has another state: keys"), "{}", cluster.trace());
+    assert_alike(&cluster);
+}
+
+#[test]
 fn a_single_failed_read_replaces_no_state() {
     let mut cluster = with(MachineLimits { cached_bytes: 0, ..MachineLimits::default() });
     cluster.fail_read(2);

@@ -4,7 +4,7 @@
 use crate::member::consensus_settings;
 use bytes::Bytes;
 use quorate_core::command::{Command, LeaseGrant, Put, RequestError, encode_command};
-use quorate_core::consensus::{Chunk, Entry, Installable, Payload, SnapshotMessage};
+use quorate_core::consensus::{Chunk, DigestMessage, Entry, Installable, Payload, SnapshotMessage};
 use quorate_core::kv::lease::LeaseChange;
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
 use quorate_core::member::{
@@ -46,6 +46,7 @@ struct State {
     answers: Vec<(LocalRequestId, Result<MemberReply, RequestError>)>,
     notices: Vec<SnapshotEvent>,
     leases: Vec<LeaseChange>,
+    digests: Vec<DigestMessage>,
 }
 
 impl State {
@@ -80,6 +81,7 @@ impl State {
             answers: Vec::new(),
             notices: Vec::new(),
             leases: Vec::new(),
+            digests: Vec::new(),
         };
         state.on_log(ToStateHalf::Durable { log: LogIndex(10), write: WriteNumber(1) });
         state
@@ -156,6 +158,7 @@ impl State {
                 StateEffect::Digest(notice) => panic!("{notice}"),
                 StateEffect::Fatal(reason) => panic!("{reason}"),
                 StateEffect::Log(ToLogHalf::Leases(changes)) => self.leases.extend(changes),
+                StateEffect::Log(ToLogHalf::Digest(message)) => self.digests.push(message),
                 StateEffect::Publish(_) | StateEffect::Log(_) => {}
             }
         }
@@ -360,6 +363,25 @@ fn a_state_that_cannot_be_stored_is_retried_with_a_later_offer() {
     exchange(&mut sender, &mut receiver, |_| false);
     install(&mut receiver);
     assert_eq!(receiver.half.view().digest(), sender.half.view().digest());
+}
+
+#[test]
+fn a_damaged_state_is_not_fetched_again_and_its_sender_must_check_its_keys() {
+    let mut sender = sender();
+    let mut receiver = State::new(RECEIVER, MachineLimits::default());
+    let mut loops = after_chunks(1_000);
+    exchange(&mut sender, &mut receiver, |message| {
+        if let SnapshotMessage::Offer(snapshot) = message {
+            snapshot.digest ^= 1;
+        }
+        loops(message)
+    });
+    assert_eq!((sender.ended, receiver.installable.is_some()), (1, false));
+    assert_eq!(receiver.digests, [DigestMessage::Take { revision: sender.half.view().revision() }]);
+    receiver.pass(Duration::from_secs(1));
+    sender.on_log(ToStateHalf::SendSnapshot { to: RECEIVER, first: LogIndex(5) });
+    exchange(&mut sender, &mut receiver, |_| false);
+    install(&mut receiver);
 }
 
 fn chunk_bytes(outbox: &[SnapshotMessage]) -> usize {

@@ -217,7 +217,6 @@ impl SnapshotMetrics {
                 self.installing.set((*last).into());
             }
             SnapshotEvent::ReceivedBad { from: member, what } => {
-                self.installing.set(0);
                 self.receive_failures.get_or_create(&from(*member)).inc();
                 tracing::error!(
                     target: "quorate", remote_peer_id = %member, error = what,

@@ -12,8 +12,15 @@ use std::{fs, time::Instant};
 pub const COMMAND: &str = "cargo run -p mutate -- sim";
 
 /// Mutants that too few seeds find. The campaign runs only their saved schedules.
-const RARE: [&str; 4] =
-    ["KeepVoidSegments", "ForgetRepairAtReplacement", "FinishInsideRevision", "ContinueWithoutAddress"];
+const RARE: [&str; 7] = [
+    "AccusePeersWithoutState",
+    "PanicAfterFailedApply",
+    "ScrubOnlyRows",
+    "KeepVoidSegments",
+    "ForgetRepairAtReplacement",
+    "FinishInsideRevision",
+    "ContinueWithoutAddress",
+];
 
 /// The switches in the copy of the core. Each function takes a position in `all`.
 #[derive(Debug)]

@@ -141,6 +141,8 @@ impl SnapshotFaults {
                 self.kill_receiver_in_phase(world, member, 5);
             }
             SnapshotEvent::ReceivedBad { .. } => world.fault_counters.mattered(FaultClass::SnapshotFlip),
+            SnapshotEvent::NotStored { reason }
+                if memory_rot.is_rotten_index(&world.members, member, reason) => {}
             SnapshotEvent::NotStored { reason } => {
                 world.checks.blame(Checker::Health, member, format!("cannot store a snapshot: {reason}"));
             }

@@ -70,6 +70,11 @@ impl HashWalk {
         self.revision
     }
 
+    /// The sum over the versions that were added so far.
+    pub const fn sum(&self) -> u128 {
+        self.kept.wrapping_add(self.changes)
+    }
+
     /// Visits about `limit` keys and changes. Returns the result once the last key has been added.
     pub fn advance(&mut self, mut limit: usize) -> Option<(KvHash, KeySum)> {
         let (unchanged, mut key) = (self.is_continued.then_some(self.compacted), Vec::new());
@@ -98,7 +103,7 @@ impl HashWalk {
                 return None;
             }
         }
-        let hash = folded(self.kept.wrapping_add(self.changes));
+        let hash = folded(self.sum());
         let keys = KeySum { revision: self.revision, sum: self.kept.wrapping_add(self.difference) };
         Some((KvHash { hash, hash_revision: self.revision, compact_revision: self.compacted }, keys))
     }

@@ -23,7 +23,7 @@ pub(crate) struct Scrub<R: StateReader> {
     /// Then this walk counts the rows that must exist.
     index: HashWalk,
     versions: u64,
-    pub sum: u128,
+    sum: u128,
     /// Bytes of the rows that were read.
     pub bytes: usize,
 }
@@ -37,6 +37,12 @@ impl<R: StateReader> Scrub<R> {
 
     pub const fn revision(&self) -> Revision {
         self.index.revision()
+    }
+
+    /// The sum over the rows, once the check is complete. It also changes if only the index is wrong, because
+    /// rows in memory are not compared with the index one by one.
+    pub const fn digest(&self) -> u128 {
+        self.sum ^ (self.sum ^ self.index.sum()).rotate_left(1)
     }
 
     /// Visits about `limit` rows or keys; a large row counts several times. Returns the hash after the last.

@@ -14,7 +14,7 @@
 
 use super::super::io::{StateEffect, StoreWork, ToLogHalf};
 use super::{Rows, SnapshotEvent, SnapshotLimits, Window, send_message};
-use crate::consensus::{Chunk, Installable, Snapshot, SnapshotMessage};
+use crate::consensus::{Chunk, DigestMessage, Installable, Snapshot, SnapshotMessage};
 use crate::machine::{self, Machine};
 use crate::storage::{Position, ReadFailed, StateReader, WriteBatch};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, SnapshotId, StateNumber, WriteNumber};
@@ -286,14 +286,13 @@ impl<R: StateReader> Incoming<R> {
         }
     }
 
-    /// Starts again because the received state differs from the offered one.
-    fn restart(&mut self, what: String, out: &mut Vec<StateEffect<R>>) {
-        let state = self.next();
-        let Some(transfer) = &mut self.transfer else { return };
-        transfer.phase = Phase::Opening { anew: true };
-        transfer.received = None;
-        out.push(StateEffect::Snapshot(SnapshotEvent::ReceivedBad { from: transfer.from, what }));
-        out.push(StateEffect::Store(StoreWork::BeginState { state, anew: true }));
+    /// Drops a complete state that is damaged. Its chunks were intact, so the damage may be in the sender's
+    /// state: the sender must pin a new one, and all members check their keys.
+    fn reject(&mut self, now: Monotonic, reason: String, out: &mut Vec<StateEffect<R>>) {
+        let Some(Transfer { from, snapshot, .. }) = &self.transfer else { return };
+        send_message(*from, SnapshotMessage::Over { snapshot: snapshot.id }, out);
+        out.push(StateEffect::Log(ToLogHalf::Digest(DigestMessage::Take { revision: snapshot.revision })));
+        self.fail(now, reason, out);
     }
 
     /// `open` builds a machine from the complete state.
@@ -318,13 +317,14 @@ impl<R: StateReader> Incoming<R> {
                 transfer.phase = Phase::Syncing;
                 out.push(StateEffect::Store(StoreWork::SyncState { state }));
             }
-            Phase::Syncing => self.open(reader, (applied, replaces), open, out),
+            Phase::Syncing => self.open(now, reader, (applied, replaces), open, out),
             Phase::Opening { .. } | Phase::Deciding(_) | Phase::Awaiting(..) => {}
         }
     }
 
     fn open(
         &mut self,
+        now: Monotonic,
         reader: R,
         (applied, replaces): (LogIndex, bool),
         open: impl FnOnce(R) -> Result<Machine<R>, ReadFailed>,
@@ -339,8 +339,10 @@ impl<R: StateReader> Incoming<R> {
         let opened = open(reader.clone()).and_then(|machine| Ok((machine.describe(&reader, id)?, machine)));
         let machine = match opened {
             Ok((Some(received), machine)) if transfer.snapshot.is_like(received.clone()) => machine,
-            Ok(_) => return self.restart("the received state differs from the offered state".into(), out),
-            Err(failed) => return self.restart(format!("cannot open the received state: {failed}"), out),
+            Ok(_) => {
+                return self.reject(now, "the received state differs from the offered state".into(), out);
+            }
+            Err(failed) => return self.reject(now, format!("cannot open the received state: {failed}"), out),
         };
         let Snapshot { last, ref configuration, .. } = transfer.snapshot;
         let installable = Installable {
