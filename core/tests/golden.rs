@@ -308,6 +308,7 @@ fn snapshot_number(message: &SnapshotMessage) -> u8 {
         SnapshotMessage::Gone { .. } => 4,
         SnapshotMessage::Want { .. } => 5,
         SnapshotMessage::Lost { .. } => 6,
+        SnapshotMessage::Damaged { .. } => 7,
     }
 }
 
@@ -339,6 +340,7 @@ fn snapshot_messages() -> Vec<SnapshotMessage> {
         SnapshotMessage::Gone { snapshot },
         SnapshotMessage::Want { first: LogIndex(301) },
         SnapshotMessage::Lost { released: id(3, 300) },
+        SnapshotMessage::Damaged { snapshot },
     ]
 }
 
@@ -519,7 +521,7 @@ fn every_message_between_members_keeps_its_bytes() {
     assert_all_shown(&changes(), change_number, 7);
     assert_all_shown(&CHANGE_ERRORS, change_error_number, 8);
     assert_all_shown(&lease_messages(), lease_number, 3);
-    assert_all_shown(&snapshot_messages(), snapshot_number, 7);
+    assert_all_shown(&snapshot_messages(), snapshot_number, 8);
     assert_all_shown(&digest_messages(), digest_number, 2);
     let envelope = |message| Envelope { from: MemberId(0xb), to: MemberId(u64::MAX), term: Term(3), message };
     insta::assert_snapshot!(page(&messages().into_iter().map(envelope).collect::<Vec<_>>()));

@@ -121,6 +121,9 @@ impl Display for Envelope {
             Message::Snapshot(SnapshotMessage::Lost { released }) => {
                 write!(f, "Lost@{term} released={released}")
             }
+            Message::Snapshot(SnapshotMessage::Damaged { snapshot }) => {
+                write!(f, "Damaged@{term} snapshot={}", snapshot.number)
+            }
             Message::Digest(message) => write!(f, "Digest@{term} {message}"),
         }
     }

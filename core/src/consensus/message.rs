@@ -131,6 +131,8 @@ pub enum SnapshotMessage {
     /// The sender has lost its state and knows no leader. It asks for a state that has applied `released`,
     /// the entry after which its log continues. This entry is committed.
     Lost { released: LogId },
+    /// All chunks were intact, but the state in them is not. Its owner drops the snapshot and checks its keys.
+    Damaged { snapshot: SnapshotId },
 }
 
 /// Describes a snapshot. The receiver compares this with the received state before installing it.
@@ -229,6 +231,7 @@ impl Message {
                     SnapshotMessage::Fetch { .. }
                         | SnapshotMessage::Over { .. }
                         | SnapshotMessage::Lost { .. }
+                        | SnapshotMessage::Damaged { .. }
                 )
             }
             Self::Digest(_) => true,
@@ -283,7 +286,11 @@ impl SnapshotMessage {
             Self::Offer(snapshot) => snapshot.last.index,
             Self::Want { first } => *first,
             Self::Lost { released } => released.index,
-            Self::Fetch { .. } | Self::Chunk { .. } | Self::Over { .. } | Self::Gone { .. } => LogIndex(0),
+            Self::Fetch { .. }
+            | Self::Chunk { .. }
+            | Self::Over { .. }
+            | Self::Gone { .. }
+            | Self::Damaged { .. } => LogIndex(0),
         }
     }
 }

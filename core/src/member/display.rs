@@ -239,6 +239,7 @@ impl Display for Said<'_> {
             SnapshotMessage::Chunk { chunk, .. } => write!(f, "chunk of {} bytes", chunk.body.len()),
             SnapshotMessage::Over { .. } => write!(f, "over"),
             SnapshotMessage::Gone { .. } => write!(f, "gone"),
+            SnapshotMessage::Damaged { .. } => write!(f, "damaged"),
             SnapshotMessage::Want { first } => write!(f, "wants a state for a log from {first} on"),
             SnapshotMessage::Lost { released } => write!(f, "has lost its state through {released}"),
         }

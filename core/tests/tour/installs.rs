@@ -377,7 +377,7 @@ fn a_damaged_state_is_not_fetched_again_and_its_sender_must_check_its_keys() {
         loops(message)
     });
     assert_eq!((sender.ended, receiver.installable.is_some()), (1, false));
-    assert_eq!(receiver.digests, [DigestMessage::Take { revision: sender.half.view().revision() }]);
+    assert_eq!(sender.digests[0], DigestMessage::Take { revision: sender.half.view().revision() });
     receiver.pass(Duration::from_secs(1));
     sender.on_log(ToStateHalf::SendSnapshot { to: RECEIVER, first: LogIndex(5) });
     exchange(&mut sender, &mut receiver, |_| false);

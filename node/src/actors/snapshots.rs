@@ -199,7 +199,7 @@ impl SnapshotMetrics {
                     self.send_failures.get_or_create(&to(*member)).inc();
                     tracing::warn!(
                         target: "quorate", remote_peer_id = %member, took_ms,
-                        "snapshot transfer aborted: the receiver stopped requesting or storing chunks"
+                        "snapshot transfer aborted: the receiver stopped storing chunks, or the state is damaged"
                     );
                 }
             }

@@ -14,7 +14,7 @@
 
 use super::super::io::{StateEffect, StoreWork, ToLogHalf};
 use super::{Rows, SnapshotEvent, SnapshotLimits, Window, send_message};
-use crate::consensus::{Chunk, DigestMessage, Installable, Snapshot, SnapshotMessage};
+use crate::consensus::{Chunk, Installable, Snapshot, SnapshotMessage};
 use crate::machine::{self, Machine};
 use crate::storage::{Position, ReadFailed, StateReader, WriteBatch};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, SnapshotId, StateNumber, WriteNumber};
@@ -286,12 +286,10 @@ impl<R: StateReader> Incoming<R> {
         }
     }
 
-    /// Drops a complete state that is damaged. Its chunks were intact, so the damage may be in the sender's
-    /// state: the sender must pin a new one, and all members check their keys.
+    /// Drops a complete state that is damaged. The same snapshot would probably be damaged again.
     fn reject(&mut self, now: Monotonic, reason: String, out: &mut Vec<StateEffect<R>>) {
         let Some(Transfer { from, snapshot, .. }) = &self.transfer else { return };
-        send_message(*from, SnapshotMessage::Over { snapshot: snapshot.id }, out);
-        out.push(StateEffect::Log(ToLogHalf::Digest(DigestMessage::Take { revision: snapshot.revision })));
+        send_message(*from, SnapshotMessage::Damaged { snapshot: snapshot.id }, out);
         self.fail(now, reason, out);
     }
 

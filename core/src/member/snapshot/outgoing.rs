@@ -104,7 +104,11 @@ impl<R: StateReader> Outgoing<R> {
         self.sending.contains_key(&to)
     }
 
-    /// Ends all transfers, because this member's state has diverged.
+    pub fn is_pinned(&self, snapshot: SnapshotId) -> bool {
+        self.pin.as_ref().is_some_and(|pin| pin.snapshot.id == snapshot)
+    }
+
+    /// Ends all transfers, because the pinned state has diverged or is damaged.
     pub fn give_up(&mut self, out: &mut Vec<StateEffect<R>>) {
         for to in self.sending.keys().copied().collect::<Vec<_>>() {
             self.end(to, false, out);
@@ -166,7 +170,7 @@ impl<R: StateReader> Outgoing<R> {
         (run, stored): (u64, Option<Position>),
         out: &mut Vec<StateEffect<R>>,
     ) {
-        if self.pin.as_ref().is_none_or(|pin| pin.snapshot.id != snapshot) {
+        if !self.is_pinned(snapshot) {
             return send_message(from, SnapshotMessage::Gone { snapshot }, out);
         }
         let sending = self.sending.entry(from).or_insert_with(|| Sending::begun(now));
@@ -184,7 +188,7 @@ impl<R: StateReader> Outgoing<R> {
     }
 
     pub fn on_over(&mut self, from: MemberId, snapshot: SnapshotId, out: &mut Vec<StateEffect<R>>) {
-        if self.pin.as_ref().is_some_and(|pin| pin.snapshot.id == snapshot) {
+        if self.is_pinned(snapshot) {
             self.end(from, true, out);
         }
     }
@@ -206,7 +210,7 @@ impl<R: StateReader> Outgoing<R> {
                 )));
             }
         };
-        if self.pin.as_ref().is_none_or(|pin| pin.snapshot.id != snapshot) {
+        if !self.is_pinned(snapshot) {
             return;
         }
         let Some(sending) = self.sending.get_mut(&to) else { return };

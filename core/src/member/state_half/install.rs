@@ -50,6 +50,11 @@ impl<R: StateReader> StateHalf<R> {
                 }
                 SnapshotMessage::Over { snapshot } => self.outgoing.on_over(from, snapshot, out),
                 SnapshotMessage::Gone { snapshot } => self.incoming.on_gone(snapshot, out),
+                SnapshotMessage::Damaged { snapshot } if self.outgoing.is_pinned(snapshot) => {
+                    self.outgoing.give_up(out);
+                    self.scrubber.ask_at = now;
+                }
+                SnapshotMessage::Damaged { .. } => {}
                 SnapshotMessage::Want { .. } if !self.is_undisputed() || self.outgoing.is_sending(from) => {}
                 SnapshotMessage::Want { first } => self.outgoing.begin(now, from, first, &self.machine, out),
                 SnapshotMessage::Lost { .. } => unreachable!("the log half turns this message into `Want`"),

@@ -4,7 +4,7 @@ use super::event::StateStep;
 use crate::checks::ensure::ensure;
 use crate::checks::invariants::is_quorum;
 use quorate_core::consensus::{DigestMessage, DigestOf};
-use quorate_core::member::{DigestEvent, SnapshotEvent, StateEffect, StoreWork, ToLogHalf, ToStateHalf};
+use quorate_core::member::{DigestEvent, StateEffect, StoreWork, ToLogHalf, ToStateHalf};
 use quorate_core::types::{LogIndex, MemberId, Monotonic, Revision};
 use std::collections::BTreeMap;
 
@@ -63,19 +63,13 @@ impl Agreement {
         let (view, interval) = (step.state.view(), step.settings.agreement.scrub);
         let rank = || view.configuration().members().into_iter().filter(|id| *id < step.raft.member).count();
         let next = || Some(step.now + interval + interval / 8 * rank() as u32);
-        let rejects = |of: &_| matches!(of, StateEffect::Snapshot(SnapshotEvent::NotStored { .. }));
+        self.is_unsure |= step.hears_of_damage();
         if let Some(&ToStateHalf::Digest { message: DigestMessage::Take { revision }, .. }) = step.message {
             self.asked = self.scrub.is_none().then_some(revision);
         }
         for effect in step.effects {
             match *effect {
                 StateEffect::Digest(_) | StateEffect::Store(StoreWork::SwitchState { .. }) => {
-                    self.is_unsure = true
-                }
-                // The receiver of a damaged state asks only the others.
-                StateEffect::Log(ToLogHalf::Digest(DigestMessage::Take { .. }))
-                    if step.effects.iter().any(rejects) =>
-                {
                     self.is_unsure = true
                 }
                 StateEffect::Log(ToLogHalf::Digest(DigestMessage::Take { revision })) => {

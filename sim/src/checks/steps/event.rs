@@ -1,6 +1,8 @@
 //! One step of a half, as the checks receive it.
 
-use quorate_core::consensus::{Configuration, Envelope, Message, RaftMessage, Role, Settings};
+use quorate_core::consensus::{
+    Configuration, Envelope, Message, RaftMessage, Role, Settings, SnapshotMessage,
+};
 use quorate_core::member::{
     LogEffect, LogHalf, LogInput, MemberEvent, MemberSettings, StateEffect, StateHalf, StoreDone, ToStateHalf,
 };
@@ -86,6 +88,12 @@ impl Position {
             deferred: log.consensus().deferred_proposals(),
             reads: log.backlog().iter().find(|count| count.0 == "pending reads").map_or(0, |count| count.1),
         }
+    }
+}
+
+impl StateStep<'_> {
+    pub fn hears_of_damage(&self) -> bool {
+        matches!(self.message, Some(ToStateHalf::Snapshot { message: SnapshotMessage::Damaged { .. }, .. }))
     }
 }
 

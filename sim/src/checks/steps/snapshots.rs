@@ -68,7 +68,8 @@ impl Snapshots {
                 StateEffect::Snapshot(SnapshotEvent::SendingEnded { to, over }) => {
                     let of = self.offered.remove(to).ok_or("ends a transfer that it has not begun")?;
                     let diverges = step.effects.iter().any(|of| matches!(of, StateEffect::Digest(_)));
-                    ensure!(*over || diverges || of.ends[0].min(of.ends[1]) <= now, "gives up {of:?} early");
+                    let has_reason = *over || diverges || step.hears_of_damage();
+                    ensure!(has_reason || of.ends[0].min(of.ends[1]) <= now, "gives up {of:?} early");
                 }
                 StateEffect::ReadChunk(read) => {
                     let of = self.transfer(step, read.to, read.snapshot);
