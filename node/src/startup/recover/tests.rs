@@ -547,6 +547,22 @@ fn a_lost_state_is_rebuilt_from_a_complete_log() {
     assert_eq!((recovery.log.base.index, recovery.log.entries.len()), (LogIndex(0), 52));
 }
 
+#[test]
+fn a_state_with_values_of_a_later_revision_is_rebuilt() {
+    let home = tempfile::tempdir().unwrap();
+    let mut member = SingleMember::found(home.path(), WalSettings::default());
+    member.run(&[put(0)]);
+    let mut batch = quorate_core::storage::WriteBatch::default();
+    let key = revision_key(RevisionId { main: Revision(3), sub: 0 });
+    batch.put(Table::Revisions, Bytes::copy_from_slice(&key), "row".into());
+    let (number, applied, after) = Default::default();
+    member.persister.queue(StoreWork::Persist { number, batch, applied, after }, after);
+    member.end();
+    let recovery = recover(&open(home.path()), &flags("one"), MemoryBudget::default()).unwrap();
+    assert!(home.path().join("member/state.damaged-1").exists());
+    assert_eq!(recovery.log.entries.len(), 3);
+}
+
 /// The log continues a received state, which is lost. The previous state was not deleted yet.
 #[test]
 fn an_unused_state_hides_no_entries_of_the_log() {

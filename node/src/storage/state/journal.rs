@@ -86,10 +86,11 @@ pub(super) fn inspect(store: &Path, mark: &Mark) -> io::Result<JournalCheck> {
             path_of(store, pair[0].0 + 1).display()
         )));
     }
-    let mut seqno = mark.seqno;
     let mut previous = None;
     for (id, path) in &journals {
         let mut batches = Batches::open(path, 0)?;
+        // The mark is at the end of a batch. The batches of another store's journal end elsewhere.
+        let mut fits_mark = *id != mark.journal || mark.offset == 0;
         while let Some(batch) = batches.next(true)? {
             // The head of a batch has no checksum, but sequence numbers always increase.
             if previous.is_some_and(|previous| batch <= previous) {
@@ -97,17 +98,18 @@ pub(super) fn inspect(store: &Path, mark: &Mark) -> io::Result<JournalCheck> {
             }
             previous = Some(batch);
             batches.at = batches.position()?;
+            fits_mark |= batches.at == mark.offset;
         }
         let (at, length) = (batches.at, batches.length);
-        if *id == mark.journal && at < mark.offset {
+        if !fits_mark {
             let what = format!(
-                "{} is damaged at byte {at}, although the file was synced up to byte {}",
+                "{} is damaged at byte {}, although the file was synced up to byte {}",
                 path.display(),
+                at.min(mark.offset),
                 mark.offset
             );
             return Ok(JournalCheck::Damaged(what));
         }
-        seqno = seqno.max(previous.unwrap_or(0));
         if only_zeros(path, at)? {
             continue;
         }
@@ -117,6 +119,8 @@ pub(super) fn inspect(store: &Path, mark: &Mark) -> io::Result<JournalCheck> {
                 path.display()
             )));
         }
+        // The mark may have a later batch: its offset stops at damage, but its sequence number does not.
+        let mut seqno = previous.unwrap_or(mark.seqno);
         if previous.is_none() {
             // fjall has deleted the earlier journals, so their batches are in tables. The tables therefore
             // contain all batches before the incomplete one.

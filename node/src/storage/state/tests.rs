@@ -295,6 +295,31 @@ fn synced_journal_data_is_never_truncated() {
 }
 
 #[test]
+fn a_longer_journal_of_another_store_is_an_error() {
+    let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut host = Host::open(own.path());
+    host.commit(&[(Table::Meta, b"applied", Some(b"1"))]);
+    host.persister.close();
+    fs::rename(written(other.path()), journal_of(own.path())).unwrap();
+    assert!(open_error(own.path()).contains("the file was synced up to byte"));
+}
+
+#[test]
+fn damage_between_a_write_and_its_sync_mark_is_an_error_if_a_table_has_the_batch() {
+    let directory = tempfile::tempdir().unwrap();
+    let journal = written(directory.path());
+    let mut store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
+    store.keyspaces.revisions.insert(revision_key(id(2)), "row").unwrap();
+    store.keyspaces.revisions.rotate_memtable_and_wait().unwrap();
+    let mut bytes = fs::read(&journal).unwrap();
+    bytes[usize::try_from(store.marks.mark().offset).unwrap()] ^= 4;
+    fs::write(&journal, bytes).unwrap();
+    store.sync().unwrap();
+    drop(store);
+    assert!(open_error(directory.path()).contains("but the journals end at batch"));
+}
+
+#[test]
 fn damage_in_an_older_journal_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
     let journal = written(directory.path());
