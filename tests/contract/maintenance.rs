@@ -98,9 +98,11 @@ async fn exceeding_the_quota_raises_the_nospace_alarm() -> Result<()> {
     };
     assert_rejected(failed, Code::ResourceExhausted, FULL);
     assert!(stored > 0, "{stored:?}");
-    let raised = alarm(&cluster, AlarmAction::Get, 0, AlarmType::None).await?;
-    let id = cluster.status().await?.leader;
-    assert_eq!(raised, [AlarmMember { member_id: id, alarm: AlarmType::Nospace.into() }]);
+    let raised =
+        [AlarmMember { member_id: cluster.status().await?.leader, alarm: AlarmType::Nospace.into() }];
+    // Quorate rejects the write before the alarm is committed.
+    let is_listed = async || Ok(alarm(&cluster, AlarmAction::Get, 0, AlarmType::None).await? == raised);
+    eventually("the alarm is listed", is_listed).await?;
     assert_eq!(cluster.status().await?.db_size_quota, 4 << 20);
     cluster.delete(delete("a", "")).await?;
     cluster.compact(cluster.revision().await?).await?;
