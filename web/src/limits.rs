@@ -76,8 +76,8 @@ impl Limits {
             Pool::Proposals => self.options.proposal_bytes,
             Pool::Responses => self.options.response_bytes,
             Pool::Spare => SPARE_BYTES,
-            // With two, a slice that waits for the disk does not stop all others.
-            Pool::Turns => self.processors.max(2),
+            // A processor needs other work while a slice waits for the disk, or a turn passes between threads.
+            Pool::Turns => 2 * self.processors,
         }
     }
 

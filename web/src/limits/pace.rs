@@ -86,7 +86,7 @@ impl Limits {
 
     /// A read is at most this many times as fast without pacing.
     pub fn unpaced_speedup(&self) -> f64 {
-        ((PAUSE_TURNS_MAX + 1) * self.capacity(Pool::Turns)) as f64
+        ((PAUSE_TURNS_MAX + 1) * self.processors.max(2)) as f64
     }
 
     /// Waits for `amount` of [`Pool::Turns`] or [`Pool::LargeWrites`]. The work is paced only before
