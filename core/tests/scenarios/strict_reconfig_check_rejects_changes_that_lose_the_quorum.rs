@@ -1,7 +1,7 @@
 //! As with etcd's `--strict-reconfig-check`, changes are rejected if the running members would not be a
 //! quorum afterwards.
 
-use crate::world::{ELECTION_TIMEOUT, Options, World, add};
+use crate::world::{ELECTION_TIMEOUT, Options, World, add, peer_urls};
 use quorate_core::command::RequestError;
 use quorate_core::consensus::{ConsensusEffect, MembershipChange};
 use quorate_core::types::MemberId;
@@ -69,6 +69,18 @@ fn learners_are_limited() {
     world.settle();
     world.wake(1);
     assert_eq!(change_error(&mut world, add(5, true)), Some(RequestError::TooManyLearners));
+}
+
+#[test]
+fn a_joining_member_replaces_only_a_silent_member() {
+    let mut world = with_one_silent(true);
+    let replace = |old| MembershipChange::Join {
+        member: MemberId(4),
+        peer_urls: peer_urls(old),
+        replaced: Some(MemberId(old)),
+    };
+    assert_eq!(change_error(&mut world, replace(2)), Some(RequestError::PeerUrlExists));
+    assert_eq!(change_error(&mut world, replace(3)), None);
 }
 
 #[test]

@@ -13,8 +13,8 @@ use quorate_core::member::{
 };
 use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{
-    ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, Revision,
-    SnapshotId, Term, WallMs, WriteNumber,
+    BatchNumber, ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId,
+    Revision, SnapshotId, Term, WallMs, WriteNumber,
 };
 use quorate_core::wal::{Identity, Planner, WalSettings, bootstrap_entries};
 use quorate_testkit::MemoryStore;
@@ -40,6 +40,8 @@ struct State {
     received: MemoryStore,
     /// The store does not complete any more work.
     is_stalled: bool,
+    /// A result that the old store reports just before it switches to the received state.
+    late: Option<StoreDone<MemoryStore>>,
     outbox: Vec<SnapshotMessage>,
     installable: Option<Installable>,
     ended: usize,
@@ -75,6 +77,7 @@ impl State {
             store,
             received,
             is_stalled: false,
+            late: None,
             outbox: Vec::new(),
             installable: None,
             ended: 0,
@@ -184,6 +187,9 @@ impl State {
             }
             StoreWork::SyncState { .. } => Some(stored(&self.received)),
             StoreWork::SwitchState { .. } => {
+                if let Some(done) = self.late.take() {
+                    self.step(StateInput::Store(done));
+                }
                 self.store = std::mem::take(&mut self.received);
                 Some(StoreDone::Switched)
             }
@@ -296,6 +302,38 @@ fn a_state_switch_reports_changed_leases_to_the_log_half() {
     install(&mut receiver);
     let lease = sender.half.view().lease(LeaseId(7)).expect("granted");
     assert_eq!(receiver.leases, [LeaseChange::Ended(LeaseId(5)), LeaseChange::Is(LeaseId(7), lease)]);
+}
+
+#[test]
+fn a_late_result_of_the_old_store_does_not_count_for_the_new_state() {
+    let mut sender = sender();
+    let mut receiver = State::new(RECEIVER, MachineLimits::default());
+    receiver.is_stalled = true;
+    receiver.apply(1..=3, false);
+    exchange(&mut sender, &mut receiver, |_| false);
+    receiver.late = Some(StoreDone::Persisted { number: BatchNumber(3), reader: receiver.store.clone() });
+    install(&mut receiver);
+    let [sent, installed] = [sender, receiver].map(|mut state| {
+        // Publishes a view with the current reader.
+        state.apply(11..=11, false);
+        state.half.view().hash_kv(Revision(0)).unwrap().hash
+    });
+    assert_eq!(installed, sent);
+}
+
+#[test]
+fn a_disputed_state_is_not_offered_until_a_quorum_has_it() {
+    let third = MemberId(3);
+    let mut sender = State::new(SENDER, MachineLimits { digest_entries: 1, ..MachineLimits::default() });
+    let (entries, _) = bootstrap_entries(&[SENDER, RECEIVER, third].map(|id| (id, Vec::new())));
+    sender.on_log(ToStateHalf::Apply { entries: entries.into(), replies: Vec::new() });
+    sender.apply(4..=10, false);
+    let Some(DigestMessage::Is { of, digest }) = sender.digests.pop() else { panic!("a digest") };
+    for (from, digest, is_offered) in [(RECEIVER, digest ^ 1, false), (third, digest, true)] {
+        sender.on_log(ToStateHalf::Digest { from, message: DigestMessage::Is { of, digest } });
+        sender.on_log(ToStateHalf::SendSnapshot { to: RECEIVER, first: LogIndex(5) });
+        assert_eq!(matches!(sender.outbox.pop(), Some(SnapshotMessage::Offer(_))), is_offered);
+    }
 }
 
 #[test]

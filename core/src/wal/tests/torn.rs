@@ -385,6 +385,23 @@ fn log_of_another_member_is_rejected() {
 }
 
 #[test]
+fn segment_that_continues_from_another_term_is_rejected() {
+    let [mut mixed, other] = [1, 2].map(|term| {
+        let (mut planner, mut disk) = started();
+        // Each entry fills a segment.
+        for index in [3, 4] {
+            planner.append(&Record::Entry(entry(term, index, 3_000)));
+            write(&mut planner, &mut disk);
+        }
+        disk
+    });
+    mixed.files.insert(SegmentId(2), other.files[&SegmentId(2)].clone());
+    let damage = mixed.recover().unwrap_err();
+    let WalDamage::Corrupt { segment, what, .. } = &damage else { panic!("{damage}") };
+    assert!(*segment == SegmentId(2) && what.contains("continues from entry"), "{damage}");
+}
+
+#[test]
 fn segment_of_a_newer_release_is_rejected() {
     let (mut disk, last, _) = long_log();
     let file = disk.files.get_mut(&last).unwrap();
