@@ -11,17 +11,6 @@ use std::{fs, time::Instant};
 /// Builds and runs that copy.
 pub const COMMAND: &str = "cargo run -p mutate -- sim";
 
-/// Mutants that too few seeds find. The campaign runs only their saved schedules.
-const RARE: [&str; 7] = [
-    "AccusePeersWithoutState",
-    "PanicAfterFailedApply",
-    "ScrubOnlyRows",
-    "KeepVoidSegments",
-    "ForgetRepairAtReplacement",
-    "FinishInsideRevision",
-    "ContinueWithoutAddress",
-];
-
 /// The switches in the copy of the core. Each function takes a position in `all`.
 #[derive(Debug)]
 pub struct Mutants {
@@ -57,12 +46,6 @@ fn failed_check(schedule: &Schedule, ignored: Option<Checker>) -> Option<Checker
     run(schedule, ignored, None).violation.map(|violation| violation.checker)
 }
 
-/// The seed that found a mutant when `table`, the text of `mutants.txt`, was made.
-fn known_seed(table: &str, name: &str) -> Option<u64> {
-    let row = table.lines().find_map(|row| row.strip_prefix(name)?.strip_prefix(' '))?;
-    row.split_whitespace().next()?.parse::<u64>().ok()?.checked_sub(1)
-}
-
 /// Plants each mutant, looks for the first seed that finds it, and runs that seed again without the check
 /// that found it. Without `names`, all mutants are chosen.
 pub fn find_all(mutants: &Mutants, names: &[String], arguments: &Arguments) -> Result<u8, String> {
@@ -75,14 +58,16 @@ pub fn find_all(mutants: &Mutants, names: &[String], arguments: &Arguments) -> R
     let table = fs::read_to_string(format!("{}/sim/mutants.txt", mutants.root)).unwrap_or_default();
     for (switch, &(name, _)) in mutants.all.iter().enumerate().filter(|(_, mutant)| is_chosen(mutant.0)) {
         mutants.plant(name)?;
-        if RARE.contains(&name) {
+        let row = table.lines().find_map(|row| row.strip_prefix(name)?.strip_prefix(' '));
+        let known = row.and_then(|row| row.split_whitespace().next()).unwrap_or_default();
+        if known == "rare" {
             println!("{name:<27} {:>13}  its regression", "rare");
             continue;
         }
         let failure =
             |seeds| find_first(seeds, arguments.jobs, |seed| failed_check(&nemesis::schedule(seed), None));
-        let again =
-            known_seed(&table, name).filter(|_| arguments.known).and_then(|seed| failure(seed..seed + 1));
+        let known = known.parse::<u64>().ok().filter(|seeds| arguments.known && *seeds > 0);
+        let again = known.and_then(|seeds| failure(seeds - 1..seeds));
         let Some((seed, checker)) = again.or_else(|| failure(0..arguments.seeds_max)) else {
             let fate = if (mutants.was_met)(switch) { "survived" } else { "never met" };
             println!("{name:<27} {:>13}  {fate}", format!("> {}", arguments.seeds_max));
@@ -133,17 +118,11 @@ fn replay_regressions(
     for (file, schedule) in saved(mutants.root)? {
         let Some(name) = schedule.mutant.as_deref().filter(|name| is_chosen(name)) else { continue };
         mutants.plant(name)?;
-        match failing_neighbour(&schedule, arguments) {
-            Some((number, checker)) => {
-                println!("{file}: {checker} finds {name}, {number} seeds after the saved one")
-            }
-            None => {
-                println!(
-                    "{file}: no check finds {name} any more, nor do neighbouring seeds: shrink another seed \
-                     that finds it"
-                );
-                code = VIOLATION;
-            }
+        if let Some((number, checker)) = failing_neighbour(&schedule, arguments) {
+            println!("{file}: {checker} finds {name}, {number} seeds after the saved one");
+        } else {
+            println!("{file}: no check finds {name} any more: shrink another seed that finds it");
+            code = VIOLATION;
         }
     }
     Ok(code)
@@ -151,8 +130,8 @@ fn replay_regressions(
 
 /// Plants the mutant of a saved schedule. Returns the schedule, or its first neighbour that fails.
 pub fn failing_regression(mutants: &Mutants, name: &str, arguments: &Arguments) -> Result<Schedule, String> {
-    let found = saved(mutants.root)?.into_iter().find(|(file, _)| file.strip_suffix(".jsonl") == Some(name));
-    let (_, schedule) = found.ok_or_else(|| format!("sim/regressions has no file {name}.jsonl"))?;
+    let found = saved(mutants.root)?.remove(&format!("{name}.jsonl"));
+    let schedule = found.ok_or_else(|| format!("sim/regressions has no file {name}.jsonl"))?;
     schedule.mutant.as_deref().map(|name| mutants.plant(name)).transpose()?;
     let failure = failing_neighbour(&schedule, arguments);
     Ok(neighbour(&schedule, failure.map_or(0, |(number, _)| number)))

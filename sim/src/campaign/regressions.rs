@@ -3,22 +3,21 @@
 //! campaign runs the schedule with this mutant, and then a check must fail.
 
 use crate::faults::schedule::Schedule;
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
-/// All saved schedules with their file names, in order of names.
+/// All saved schedules by their file names.
 ///
 /// # Errors
 /// A file cannot be read, or is not a schedule.
-pub fn saved(repository: &str) -> Result<Vec<(String, Schedule)>, String> {
+pub fn saved(repository: &str) -> Result<BTreeMap<String, Schedule>, String> {
     let directory = Path::new(repository).join("sim/regressions");
     let failed = |error: std::io::Error| format!("{}: {error}", directory.display());
-    let mut saved = Vec::new();
+    let mut saved = BTreeMap::new();
     for entry in directory.read_dir().map_err(failed)? {
         let path = entry.map_err(failed)?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        saved.push((name, Schedule::load(&path)?));
+        saved.insert(name, Schedule::load(&path)?);
     }
-    saved.sort_by(|a, b| a.0.cmp(&b.0));
     Ok(saved)
 }
 

@@ -36,6 +36,7 @@ pub(crate) fn run(seed: u64, checks: &mut Checks) {
         .and_then(|()| views.chunks(15).try_for_each(|views| watchers::drill_sizes(rng, views)))
         .and_then(|()| store::drill_import(rng))
         .and_then(|()| views.iter().try_for_each(|view| store::drill_unread(rng, view)))
+        .and_then(|()| store::drill_campaigns())
         .and_then(|()| background::drill(rng));
     if let Err(text) = result {
         checks.report(Checker::Drills, format!("in a drill, {text}"));

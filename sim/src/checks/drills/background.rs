@@ -2,8 +2,8 @@
 
 use super::store::{machine_with, run};
 use crate::{checks::ensure::ensure, engine::randomness::Rng};
-use quorate_core::command::{Command, Compact, Put, Range};
-use quorate_core::kv::mvcc::{Cleaning, CleaningLimits, Part};
+use quorate_core::command::{Command, Compact, Op, Put, Range};
+use quorate_core::kv::mvcc::{Cleaning, CleaningLimits, Meter, Part, at_once};
 use quorate_core::machine::{MachineEffect, MachineInput, MachineLimits};
 use quorate_core::storage::{RowOp, Table};
 use quorate_core::types::{KeyRange, Revision, RevisionId};
@@ -19,7 +19,7 @@ pub(super) fn drill(rng: &mut Rng) -> Result<(), String> {
     let mut machine = machine_with(MachineLimits { cached_bytes: cache as usize, ..limits });
     let (mut store, mut needed) = (quorate_testkit::MemoryStore::default(), None);
     let (mut backlog, mut checkpoint) = (0_u64, 0_u64);
-    let mut tree = vec![Vec::<u8>::new()];
+    let (mut tree, mut earlier) = (vec![Vec::<u8>::new()], machine.view());
     for step in 0..=PUTS {
         let byte = (if rng.permille(150) { 120 + step } else { rng.long_tail(0, 120) }) as u8;
         let (at, count) = (tree[1..].partition_point(|leaf| leaf[0] <= byte), tree.len());
@@ -32,6 +32,7 @@ pub(super) fn drill(rng: &mut Rng) -> Result<(), String> {
                 tree.insert(at + 1, right);
             }
         }
+        earlier = if step == PUTS / 2 { machine.view() } else { earlier };
         let key = [vec![b'.'; 200], vec![byte]].concat().into();
         let compact = Command::Compact(Compact { revision: machine.revision(), physical: false });
         let command = if step < PUTS { Command::Put(Put { key, ..Put::default() }) } else { compact };
@@ -66,8 +67,10 @@ pub(super) fn drill(rng: &mut Rng) -> Result<(), String> {
         // After the first split, four or more keys share each copy of the prefix.
         ensure!(checkpoint < 2_000 + keys * 60 + step * 30, "an index of {keys} keys has {checkpoint} bytes");
     }
-    let range = KeyRange { key: ".".into(), end: "/".into() };
-    let kvs = machine.view().range(&Range { range, ..Range::default() }).expect("intact").kvs;
+    let all = Range { range: KeyRange { key: ".".into(), end: "/".into() }, ..Range::default() };
+    let begin = || at_once(earlier.read(&Op::Range(all.clone()), Meter::new(u64::MAX, 0))).expect("intact");
+    ensure!(machine.view().complete(begin()) == earlier.complete(begin()), "a compaction changes a chunk");
+    let kvs = machine.view().range(&all).expect("intact").kvs;
     let kvs = Vec::from_iter(kvs.iter().map(|kv| (kv.mod_revision(), 13 + kv.0.len() as u64)));
     (0..20).try_for_each(|_| check(rng, needed.clone().ok_or("no cleaning is due")?, cleaning, &kvs))
 }

@@ -4,9 +4,10 @@ use crate::{checks::ensure::ensure, engine::randomness::Rng};
 use quorate_core::command::{self, Alarm, AlarmChange, AlarmKind, Command, Op, Put, RequestError, Txn};
 use quorate_core::command::{OpReply, Range, Reply, SortOrder, SortTarget};
 use quorate_core::consensus::{Entry, Payload};
+use quorate_core::kv::lock_queue::{Acquisition, Waiter, WaiterEffect, WaiterInput};
 use quorate_core::kv::mvcc::{Meter, at_once};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings, View};
-use quorate_core::types::{Incarnation, KeyRange, LogId, MemberId, RequestId, Revision, Term};
+use quorate_core::types::{Incarnation, KeyRange, LeaseId, LogId, MemberId, RequestId, Revision, Term};
 use quorate_testkit::MemoryStore;
 use std::sync::Arc;
 
@@ -135,6 +136,24 @@ pub(super) fn drill_unread(rng: &mut Rng, view: &State) -> Result<(), String> {
     for chunk in super::pack(&sizes, |of, _| of.iter().sum::<u64>() < most) {
         let read = at_once(view.read_chunk(&mut unread, most, &mut Meter::unlimited())).map(|kvs| kvs.len());
         ensure!(read == Ok(chunk.len()), "a chunk of {most} bytes has {read:?} of {sizes:?}");
+    }
+    Ok(())
+}
+
+/// A repeated campaign keeps its fencing token. In a cluster, its failure would look like that of any other call.
+pub(super) fn drill_campaigns() -> Result<(), String> {
+    let mut machine = machine();
+    run(&mut machine, &[Command::LeaseGrant(command::LeaseGrant { lease: LeaseId(1), ttl_s: 1 })]);
+    for value in ["a", "b", "b", "c"] {
+        let campaign = Acquisition { name: "l".into(), lease: Some(LeaseId(1)), value: Some(value.into()) };
+        let (mut waiter, mut effect) = Waiter::new(campaign);
+        while let WaiterEffect::Txn(txn) = effect.clone()
+            && let Some(Ok(Reply::Txn(reply))) = apply(&mut machine, &[Command::Txn(txn)]).pop()
+        {
+            effect = waiter.step(WaiterInput::Txn(reply));
+        }
+        let owns = matches!(&effect, WaiterEffect::Done(Some(of)) if of.queue_key.created == Revision(2));
+        ensure!(owns, "a campaign of the leader since revision 2 ends with {effect:?}");
     }
     Ok(())
 }
