@@ -51,6 +51,7 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn core::fmt::Debug)] = named_constants! {
     crate::cluster::auto_join::applicant => CALLERS_MAX;
     crate::kv::browse => PAGE_ENTRIES_MAX PAGE_KEY_BYTES;
     crate::kv::browse::search => SLICE_BYTES;
+    crate::kv::mvcc::index_log => SORTED_BYTES_MAX;
     crate::kv::mvcc::txn => APPLY_READ_BYTES;
     crate::command => COMMAND_BYTES COMMAND_KEYS_MAX LEASE_TTL_MAX_S TXN_DEPTH_MAX;
     crate::consensus::durability => OUTSTANDING_WRITES_MAX WAITING_MESSAGES_MAX;

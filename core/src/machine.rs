@@ -28,7 +28,7 @@ pub use imported::{ImportWriter, Imported, ImportedVersion};
 pub use previous::PreviousValue;
 pub(crate) use transfer::note_receiving;
 pub use transfer::{Receiving, receiving};
-pub use verify::{StoreSummary, verify};
+pub use verify::{StoreSummary, check_last_row, verify};
 pub use view::{View, check_and_prepare};
 
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};

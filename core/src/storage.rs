@@ -127,12 +127,15 @@ pub trait StateReader: Clone + Send + Sync + 'static {
     /// The row is damaged or cannot be read.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, ReadFailed>;
 
-    /// As [`Self::get`] for each key. A store may wait for several reads at once.
+    /// The results of `read` for each item, in order. A store may run several slow reads at once.
     ///
     /// # Errors
-    /// As [`Self::get`], for any of the keys.
-    fn get_each(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, ReadFailed> {
-        keys.iter().map(|key| self.get(table, key)).collect()
+    /// The error of the first item that has one.
+    fn read_each<I: Sync, T: Send>(
+        items: &[I],
+        read: impl Fn(&I) -> Result<T, ReadFailed> + Sync,
+    ) -> Result<Vec<T>, ReadFailed> {
+        items.iter().map(read).collect()
     }
 
     /// Visits rows with `start <= key < end` in key order until `visit` breaks. An empty `end` means the end

@@ -3,11 +3,12 @@
 use super::opening::{check_rows, open_store};
 use super::tables::Tables;
 use crate::command::MemberAttributes;
-use crate::storage::{ReadFailed, StateReader};
+use crate::kv::mvcc::revision_id::first_of;
+use crate::storage::{ReadFailed, StateReader, Table, revision_key};
 use crate::types::entry::Configuration;
 use crate::types::{LogId, MemberId, Revision};
 use crate::v2::SpaceWriter;
-use alloc::collections::BTreeMap;
+use alloc::{collections::BTreeMap, format};
 use core::ops::ControlFlow;
 
 /// The contents of an intact state store.
@@ -41,6 +42,7 @@ pub fn verify<R: StateReader>(
     let tables = Tables::load(reader)?;
     SpaceWriter::open(reader)?;
     let (store, _) = open_store(reader.clone(), &tables)?;
+    check_last_row(reader, store.revision)?;
     check_rows(&store, &mut |bytes| {
         progress(bytes);
         ControlFlow::Continue(())
@@ -55,4 +57,18 @@ pub fn verify<R: StateReader>(
         attributes: tables.attributes,
         is_diverged: tables.is_diverged,
     })
+}
+
+/// Checks that the next change after `revision` can be appended. Opening a machine omits this, so that the data
+/// of such a store can still be exported.
+///
+/// # Errors
+/// The rows are newer than the rest of the store, or cannot be read.
+pub fn check_last_row<R: StateReader>(reader: &R, revision: Revision) -> Result<(), ReadFailed> {
+    let mut checked = Ok(());
+    reader.scan(Table::Revisions, &revision_key(first_of(revision.next())), &[], &mut |_, _| {
+        checked = Err(format!("the state is at revision {revision}, but has values of a later revision"));
+        ControlFlow::Break(())
+    })?;
+    checked.map_err(ReadFailed::Damaged)
 }

@@ -3,8 +3,8 @@
 use crate::member::{Member, all, get, limits, put, settings, then};
 use crate::rows::count;
 use bytes::Bytes;
-use quorate_core::command::{Command, Compact, Op, Range, RequestError};
-use quorate_core::machine::{Machine, MachineInput, MachineLimits};
+use quorate_core::command::{Command, Compact, DeleteRange, Op, Range, RequestError};
+use quorate_core::machine::{Machine, MachineInput, MachineLimits, verify};
 use quorate_core::storage::{ReadFailed, StateReader, Table, WriteBatch, revision_key};
 use quorate_core::types::{Revision, RevisionId};
 use quorate_testkit::MemoryStore;
@@ -64,6 +64,39 @@ fn a_start_reads_the_index_log_and_only_a_few_values() {
         let request = Range { range: all(), revision, ..Range::default() };
         assert_eq!(opened.view().range(&request), member.machine.view().range(&request));
     }
+}
+
+#[test]
+fn a_start_that_sorts_many_changes_keeps_the_versions_of_each_key_in_order() {
+    // 12 MB of changes are added in two steps, and each key has several versions in both.
+    let mut member = filled("v");
+    for txn in 0..300 {
+        let change = |number: usize| {
+            let key = format!("{:<400}", number * 7_919 % 1_001);
+            if number.is_multiple_of(5) {
+                Op::DeleteRange(DeleteRange { range: get(&key).range, prev_kv: false })
+            } else {
+                Op::Put(put(&key, &number.to_string()))
+            }
+        };
+        member.apply(&Command::Txn(then((txn * 100..).take(100).map(change).collect()))).unwrap();
+    }
+    member.persist();
+    let opened = open(&member.store, u64::MAX).unwrap();
+    opened.check();
+    for revision in [501, 600, 750, 801].map(Revision) {
+        let request = Range { range: all(), revision, ..Range::default() };
+        assert_eq!(opened.view().range(&request).unwrap(), member.machine.view().range(&request).unwrap());
+    }
+}
+
+#[test]
+fn a_store_with_a_row_after_its_revision_fails_the_check_but_can_be_read() {
+    let (mut store, mut batch) = (filled("v").store, WriteBatch::default());
+    batch.put(Table::Revisions, row_key(502), store.get(Table::Revisions, &row_key(501)).unwrap().unwrap());
+    store.write(&batch);
+    assert!(matches!(verify(&store, &mut |_| {}), Err(ReadFailed::Damaged(_))));
+    assert_eq!(open(&store, u64::MAX).unwrap().view().revision(), Revision(501));
 }
 
 #[test]

@@ -26,9 +26,9 @@ use quorate_core::{
     },
     consensus::{Configuration, Entry},
     kv::mvcc::CleaningLimits,
-    machine::{Machine, MachineLimits, MachineSettings, stored_applied},
-    storage::{ReadFailed, StateReader as _, Table, revision_key},
-    types::{Incarnation, LogId, LogIndex, Revision, RevisionId, SegmentId, StateNumber},
+    machine::{Machine, MachineLimits, MachineSettings, check_last_row, stored_applied},
+    storage::ReadFailed,
+    types::{Incarnation, LogId, LogIndex, SegmentId, StateNumber},
     wal::{
         Cipher, Identity, Planner, RECORDS_START, Recovered, WalDamage, WalSettings, bootstrap_entries,
         is_blank, segment_file_name,
@@ -37,7 +37,6 @@ use quorate_core::{
 use std::{
     fs,
     io::{self, Read as _},
-    ops::ControlFlow,
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
     thread,
@@ -449,17 +448,6 @@ fn open_machine(
     let machine = Machine::open(settings, store.reader())?;
     check_last_row(&store.reader(), machine.view().revision())?;
     Ok(machine)
-}
-
-/// Files of values that are newer than the rest of the store would reject the next change, after each start.
-fn check_last_row(reader: &FjallReader, revision: Revision) -> Result<(), ReadFailed> {
-    let mut checked = Ok(());
-    let next = revision_key(RevisionId { main: revision.next(), sub: 0 });
-    reader.scan(Table::Revisions, &next, &[], &mut |_, _| {
-        checked = Err(format!("the state is at revision {revision}, but has values of a later revision"));
-        ControlFlow::Break(())
-    })?;
-    checked.map_err(ReadFailed::Damaged)
 }
 
 /// The newest feature level that this release supports.

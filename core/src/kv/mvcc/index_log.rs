@@ -20,7 +20,7 @@ use crate::storage::{ReadFailed, StateReader, Table, WriteBatch};
 use crate::types::{Revision, RevisionId};
 use alloc::{format, string::String, vec::Vec};
 use bytes::Bytes;
-use core::ops::ControlFlow;
+use core::ops::{ControlFlow, Range};
 use serde::{Deserialize, Serialize};
 
 /// Version of the rows' frames.
@@ -39,12 +39,29 @@ const LEAD_FACTOR: u64 = 32;
 const SMALL_ROW_SHARE: usize = 8;
 /// A version that a compaction has removed counts as this much backlog, because a start removes it again.
 const REMOVED_VERSION_BYTES: u64 = 16;
+/// A start reads a checkpoint in at most this many parts, which threads can share.
+const PARTS_MAX: u64 = 256;
+const PART_ROWS_MIN: u64 = 2;
+/// A start collects about this size of changes, and adds them in key order. In the order of their revisions, each
+/// change would wait for the memory at each level of a large index.
+pub(crate) const SORTED_BYTES_MAX: usize = 8 << 20;
+/// Fewer changes are not worth sorting.
+const SORTED_CHANGES_MIN: usize = 10_000;
 
 /// The row numbers of a complete checkpoint, from `first` to before `end`. Empty if there is none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Checkpoint {
     pub first: u64,
     end: u64,
+}
+
+impl Checkpoint {
+    /// The row numbers of each part.
+    fn parts(self) -> Vec<Range<u64>> {
+        let rows = self.end.saturating_sub(self.first).div_ceil(PARTS_MAX).max(PART_ROWS_MIN);
+        let start = |part: u64| self.first.saturating_add(part.saturating_mul(rows)).min(self.end);
+        (0..PARTS_MAX).map(|part| start(part)..start(part + 1)).take_while(|rows| !rows.is_empty()).collect()
+    }
 }
 
 /// Appends rows to [`Table::IndexLog`].
@@ -138,29 +155,25 @@ impl IndexLog {
         (revision, imported): (Revision, Revision),
     ) -> Result<(Self, Index, Size), ReadFailed> {
         let mut log = Self { next_row: checkpoint.first, checkpoint, ..Self::default() };
-        let (mut leaves, mut held) = (LeafReader::default(), Vec::new());
-        log.read(reader, &checkpoint.end.to_be_bytes(), |log, kind, body| {
-            if kind == CHANGES {
-                held.push(body.to_vec());
-                return Ok(());
-            }
-            log.checkpoint_bytes += body.len() as u64;
-            leaves.read(body).ok_or_else(|| "malformed leaves".into())
-        })?;
-        if log.next_row < checkpoint.end {
-            return Err(damaged(log.next_row, "the row is missing"));
+        let (mut leaves, mut held, parts) = (LeafReader::default(), Vec::new(), checkpoint.parts());
+        for (rows, part) in parts.iter().zip(R::read_each(&parts, |rows| Part::read(reader, rows))?) {
+            leaves.append(part.leaves).ok_or_else(|| damaged(rows.start, "malformed leaves"))?;
+            held.extend(part.changes);
+            log.checkpoint_bytes += part.leaf_bytes;
+            log.next_row = rows.end;
         }
         let (index, size) = leaves.finish();
         let last = RevisionId { main: index.marks().written.max(Revision(1)), sub: u32::MAX };
-        let mut replay = Replay { index, size, last, imported };
+        let mut replay = Replay { index, size, last, imported, waiting: Vec::new() };
         for changes in held {
             log.backlog_bytes += changes.len() as u64;
-            replay.add(&changes).map_err(|why| damaged(checkpoint.first, &why))?;
+            replay.add(&changes)?;
         }
-        let read = log.read(reader, &[], |log, kind, body| {
+        let read = read_rows(reader, &mut log.next_row, &[], |_, kind, body| {
             log.backlog_bytes += body.len() as u64;
             if kind == CHANGES { replay.add(body) } else { Ok(()) }
         });
+        replay.flush()?;
         read?;
         let last = replay.last.main;
         if last > revision || last.max(imported) < revision {
@@ -169,29 +182,52 @@ impl IndexLog {
         }
         Ok((log, replay.index, replay.size))
     }
+}
 
-    /// Visits kind and body of the next rows, up to the key `end`.
-    fn read<R: StateReader>(
-        &mut self,
-        reader: &R,
-        end: &[u8],
-        mut visit: impl FnMut(&mut Self, u8, &[u8]) -> Result<(), String>,
-    ) -> Result<(), ReadFailed> {
-        let mut read = Ok(());
-        reader.scan(Table::IndexLog, &self.next_row.to_be_bytes(), end, &mut |key, row| {
-            let number = self.next_row;
-            self.next_row += 1;
-            let visited = match codec::split(&row, row.len()) {
-                _ if key != number.to_be_bytes() => Err("the row is missing".into()),
-                Ok((ROW_VERSION, [kind @ (CHANGES | LEAVES), body @ ..], _)) => visit(self, *kind, body),
-                Ok(_) => Err("unknown type of row".into()),
-                Err(error) => Err(format!("{error}")),
-            };
-            read = visited.map_err(|why| damaged(number, &why));
-            if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+/// The content of some consecutive rows of a checkpoint.
+#[derive(Default)]
+struct Part {
+    leaves: LeafReader,
+    leaf_bytes: u64,
+    /// The rows of changes between those of leaves.
+    changes: Vec<Vec<u8>>,
+}
+
+impl Part {
+    fn read<R: StateReader>(reader: &R, rows: &Range<u64>) -> Result<Self, ReadFailed> {
+        let (mut part, mut next_row) = (Self::default(), rows.start);
+        read_rows(reader, &mut next_row, &rows.end.to_be_bytes(), |row, kind, body| {
+            if kind == CHANGES {
+                part.changes.push(body.to_vec());
+                return Ok(());
+            }
+            part.leaf_bytes += body.len() as u64;
+            part.leaves.read(body).ok_or_else(|| damaged(row, "malformed leaves"))
         })?;
-        read
+        if next_row < rows.end { Err(damaged(next_row, "the row is missing")) } else { Ok(part) }
     }
+}
+
+/// Visits number, kind and body of the rows from `next_row` to before the key `end`, and advances `next_row`.
+fn read_rows<R: StateReader>(
+    reader: &R,
+    next_row: &mut u64,
+    end: &[u8],
+    mut visit: impl FnMut(u64, u8, &[u8]) -> Result<(), ReadFailed>,
+) -> Result<(), ReadFailed> {
+    let mut read = Ok(());
+    reader.scan(Table::IndexLog, &next_row.to_be_bytes(), end, &mut |key, row| {
+        let number = *next_row;
+        *next_row += 1;
+        read = match codec::split(&row, row.len()) {
+            _ if key != number.to_be_bytes() => Err(damaged(number, "the row is missing")),
+            Ok((ROW_VERSION, [kind @ (CHANGES | LEAVES), body @ ..], _)) => visit(number, *kind, body),
+            Ok(_) => Err(damaged(number, "unknown type of row")),
+            Err(error) => Err(damaged(number, &format!("{error}"))),
+        };
+        if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    read
 }
 
 fn damaged(row: u64, why: &str) -> ReadFailed {
@@ -205,38 +241,74 @@ struct Replay {
     /// The newest change so far.
     last: RevisionId,
     imported: Revision,
+    /// Changes that are not in the index yet, as they were stored.
+    waiting: Vec<u8>,
+}
+
+/// A stored change. The version stays packed, so that sorting moves few bytes.
+struct Change<'a> {
+    key: &'a [u8],
+    version: &'a [u8],
+    /// Whether it replaces the newest version of its key.
+    replaces: bool,
 }
 
 impl Replay {
-    fn add(&mut self, mut changes: &[u8]) -> Result<(), String> {
-        while !changes.is_empty() {
-            let (key, version) = take_change(&mut changes).ok_or("malformed change")?;
-            let (id, last, imported) = (version.id, self.last, self.imported);
-            let mut existed = None;
-            if id <= last {
-                let replaced =
-                    self.index.get(key).map(|record| record.newest()).filter(|newest| newest.id == id);
-                let replaced = replaced.ok_or_else(|| format!("change {id} follows change {last}"))?;
-                self.size -= Size::of(&replaced);
-                existed = Some(replaced.live().is_some());
-                self.index.remove_versions(key, id..after(id));
-            } else {
-                let follows = id == after(last) || id == first_of(last.main.next());
-                let may_miss =
-                    id.main <= imported || (last.main <= imported && id == first_of(imported.next()));
-                if !follows && !may_miss {
-                    return Err(format!("changes between revisions {last} and {id} are missing"));
-                }
-                self.last = id;
-            }
-            let before = self.index.push(key, |before| (version, before.is_some()));
-            self.size.push(key, existed.unwrap_or(before), &version);
+    fn add(&mut self, changes: &[u8]) -> Result<(), ReadFailed> {
+        if self.waiting.len() + changes.len() > SORTED_BYTES_MAX {
+            self.flush()?;
         }
+        self.waiting.extend_from_slice(changes);
         Ok(())
     }
-}
 
-fn take_change<'a>(changes: &mut &'a [u8]) -> Option<(&'a [u8], Version)> {
-    let length = usize::try_from(take_varint(changes)?).ok()?;
-    Some((changes.split_off(..length)?, Version::unpack(changes).filter(|version| version.may_follow(None))?))
+    /// Adds the waiting changes to the index.
+    fn flush(&mut self) -> Result<(), ReadFailed> {
+        let damaged = |why| ReadFailed::Damaged(format!("the index log: {why}"));
+        let waiting = core::mem::take(&mut self.waiting);
+        let (mut rest, mut changes) = (&waiting[..], Vec::new());
+        while !rest.is_empty() {
+            changes.push(self.take_change(&mut rest).map_err(damaged)?);
+        }
+        if changes.len() >= SORTED_CHANGES_MIN {
+            // The changes of one key keep their order.
+            changes.sort_by_key(|change| change.key);
+        }
+        changes.into_iter().try_for_each(|change| self.push(change)).map_err(damaged)
+    }
+
+    /// Removes a change from the front of `changes`, and checks that none is missing before it.
+    fn take_change<'a>(&mut self, changes: &mut &'a [u8]) -> Result<Change<'a>, String> {
+        let (last, imported) = (self.last, self.imported);
+        let malformed = || format!("the change after {last} is malformed");
+        let key = take_varint(changes).and_then(|length| changes.split_off(..length.try_into().ok()?));
+        let (key, version) = (key.ok_or_else(malformed)?, *changes);
+        let id =
+            Version::unpack(changes).filter(|version| version.may_follow(None)).ok_or_else(malformed)?.id;
+        let replaces = id <= last;
+        if !replaces {
+            let follows = id == after(last) || id == first_of(last.main.next());
+            let may_miss = id.main <= imported || (last.main <= imported && id == first_of(imported.next()));
+            if !follows && !may_miss {
+                return Err(format!("changes between revisions {last} and {id} are missing"));
+            }
+            self.last = id;
+        }
+        Ok(Change { key, version, replaces })
+    }
+
+    fn push(&mut self, Change { key, mut version, replaces }: Change<'_>) -> Result<(), String> {
+        let version = Version::unpack(&mut version).expect("the version was unpacked before");
+        let (id, mut existed) = (version.id, None);
+        if replaces {
+            let replaced = self.index.get(key).map(|record| record.newest()).filter(|newest| newest.id == id);
+            let replaced = replaced.ok_or_else(|| format!("change {id} follows a later change"))?;
+            self.size -= Size::of(&replaced);
+            existed = Some(replaced.live().is_some());
+            self.index.remove_versions(key, id..after(id));
+        }
+        let before = self.index.push(key, |before| (version, before.is_some()));
+        self.size.push(key, existed.unwrap_or(before), &version);
+        Ok(())
+    }
 }

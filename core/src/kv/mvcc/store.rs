@@ -359,8 +359,8 @@ impl<R: StateReader> Store<R> {
             )?;
             scattered.extend(wanted.map(|(id, at)| (revision_key(*id), *at)));
         }
-        let keys: Vec<&[u8]> = scattered.iter().map(|(key, _)| &key[..]).collect();
-        for ((_, at), stored) in scattered.iter().zip(self.reader.get_each(Table::Revisions, &keys)?) {
+        let stored = R::read_each(&scattered, |(key, _)| self.reader.get(Table::Revisions, key))?;
+        for ((_, at), stored) in scattered.iter().zip(stored) {
             rows[*at] = stored.and_then(Row::parse);
         }
         Ok(rows)

@@ -175,14 +175,13 @@ impl<L: Leaf> BTree<L> {
     /// Builds a tree from leaves in ascending key order. No leaf may be empty.
     #[must_use]
     pub fn from_leaves(leaves: impl IntoIterator<Item = Arc<L>>) -> Self {
-        let mut level: Vec<Split<L>> = leaves.into_iter().map(split_of).collect();
+        let mut level = parents(leaves.into_iter().map(split_of));
         while level.len() > 1 {
-            let mut rest = core::mem::take(&mut level).into_iter();
-            while let Some((bound, first)) = rest.next() {
-                level.push((bound, Node::above(first, rest.by_ref().take(INNER_MAX - 1))));
-            }
+            level = parents(level.into_iter());
         }
-        Self { root: level.pop().map(|(_, node)| node) }
+        let mut tree = Self { root: level.pop().map(|(_, node)| node) };
+        tree.shrink_root();
+        tree
     }
 
     #[must_use]
@@ -405,6 +404,15 @@ impl<L: Leaf> BTree<L> {
 
 fn split_of<L: Leaf>(leaf: Arc<L>) -> Split<L> {
     (leaf.key(0), Node::Leaf(leaf))
+}
+
+/// The level of a new tree above these nodes.
+fn parents<L: Leaf>(mut nodes: impl Iterator<Item = Split<L>>) -> Vec<Split<L>> {
+    let mut level = Vec::new();
+    while let Some((bound, first)) = nodes.next() {
+        level.push((bound, Node::above(first, nodes.by_ref().take(INNER_MAX - 1))));
+    }
+    level
 }
 
 /// Where to split an overfull node: in the middle, or before a new greatest key of the tree, because

@@ -11,7 +11,8 @@ use quorate_core::{
     consensus::Payload,
     machine::{MachineEffect, MachineInput},
     member::{StoreDone, StoreWork},
-    types::{MemberId, RequestId, Revision, Term, WriteNumber},
+    storage::{Table, revision_key},
+    types::{MemberId, RequestId, Revision, RevisionId, Term, WriteNumber},
     wal::Record,
 };
 use std::{

@@ -12,25 +12,23 @@ use fjall::{AbstractTree, Keyspace, SeqNo, UserKey};
 use lsm_tree::{InternalValue, Memtable, Tree};
 use quorate_core::storage::{ReadFailed, StateReader, Table, parse_revision_key, revision_key};
 use std::{
-    fmt,
+    fmt, iter,
     ops::{Bound, ControlFlow},
     path::Path,
-    sync::{Arc, mpsc},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     thread,
     time::{Duration, Instant},
 };
 use tokio::sync::Semaphore;
 
-/// More than a chunk of a snapshot: that scan ends early, and would waste the rows.
-const READ_AHEAD_FROM_BYTES: usize = 8 << 20;
-/// A row of the index log has at most about 256 KiB.
-const READ_AHEAD_ROWS: usize = 32;
-
-/// A read that takes longer has waited for the disk.
+/// A read that takes longer has waited for the disk, or is large.
 const CACHED_READ: Duration = Duration::from_micros(50);
-/// A thread of its own is worth this many reads from the disk.
+/// A thread of its own is worth this many such reads.
 const READS_PER_THREAD_MIN: usize = 8;
-/// Maximum number of threads for one call of [`StateReader::get_each`], and for all calls together.
+/// Maximum number of threads for one call of [`read_each`], and for all calls together.
 const READ_THREADS_MAX: usize = 8;
 static READ_THREADS: Semaphore = Semaphore::const_new(4 * READ_THREADS_MAX);
 
@@ -128,32 +126,6 @@ impl FjallReader {
         let rows = (self.0.pinned[table as usize].rows)(keys);
         self.visit((table, self.0.keyspaces.of(table).path()), rows, visit).map(drop)
     }
-
-    /// As [`Self::scan_pinned`] for the index log. After its first rows, another thread reads ahead, because a
-    /// start spends a tenth of its time on reading them.
-    fn scan_index_log(&self, keys: &Keys, visit: Visit<'_>) -> Result<(), ReadFailed> {
-        let (mut bytes, mut rest) = (0, None);
-        self.scan_pinned(Table::IndexLog, keys, &mut |key, row| {
-            bytes += row.len();
-            visit(key, row)?;
-            rest = (bytes > READ_AHEAD_FROM_BYTES).then(|| (Bound::Excluded(key.into()), keys.1.clone()));
-            if rest.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        let Some(rest) = &rest else { return Ok(()) };
-        thread::scope(|scope| {
-            let (sender, rows) = mpsc::sync_channel(READ_AHEAD_ROWS);
-            let read = move || {
-                let mut rows = (self.0.pinned[Table::IndexLog as usize].rows)(rest);
-                rows.try_for_each(|row| sender.send(row).ok())
-            };
-            match thread::Builder::new().name("index-read".into()).spawn_scoped(scope, read) {
-                Ok(_) => {
-                    self.visit((Table::IndexLog, self.0.keyspaces.index_log.path()), rows, visit).map(drop)
-                }
-                Err(_) => self.scan_pinned(Table::IndexLog, rest, visit),
-            }
-        })
-    }
 }
 
 impl StateReader for FjallReader {
@@ -179,8 +151,11 @@ impl StateReader for FjallReader {
         Ok(found)
     }
 
-    fn get_each(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, ReadFailed> {
-        read_each(keys, |key| self.get(table, key))
+    fn read_each<I: Sync, T: Send>(
+        items: &[I],
+        read: impl Fn(&I) -> Result<T, ReadFailed> + Sync,
+    ) -> Result<Vec<T>, ReadFailed> {
+        read_each(items, read)
     }
 
     fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), ReadFailed> {
@@ -212,48 +187,47 @@ impl StateReader for FjallReader {
             }
             from = Bound::Excluded(last.into());
         }
-        let keys = (from, bound(None));
-        if table == Table::IndexLog {
-            self.scan_index_log(&keys, visit)
-        } else {
-            self.scan_pinned(table, &keys, visit)
-        }
+        self.scan_pinned(table, &(from, bound(None)), visit)
     }
 }
 
-/// Once the reads wait for the disk, threads share the rest. Otherwise, a watch that asks for previous values
-/// could not keep up with the writes.
-fn read_each<K: Sync, T: Send, E: Send>(
-    keys: &[K],
-    get: impl Fn(&K) -> Result<T, E> + Sync,
+/// Once the reads are slow, threads share the rest. Otherwise, a watch that asks for previous values could not
+/// keep up with the writes, and a start would use only one core.
+pub(super) fn read_each<I: Sync, T: Send, E: Send>(
+    mut items: &[I],
+    read: impl Fn(&I) -> Result<T, E> + Sync,
 ) -> Result<Vec<T>, E> {
-    let read = |keys: &[K]| keys.iter().map(&get).collect::<Result<Vec<_>, _>>();
-    let (mut rows, begun) = (Vec::with_capacity(keys.len()), Instant::now());
-    for some in keys.chunks(READS_PER_THREAD_MIN) {
-        rows.extend(read(some)?);
-        if begun.elapsed() / u32::try_from(rows.len()).unwrap_or(u32::MAX) > CACHED_READ {
-            break;
-        }
+    let (mut results, begun) = (Vec::with_capacity(items.len()), Instant::now());
+    while items.len() < 2 * READS_PER_THREAD_MIN
+        || begun.elapsed().as_micros()
+            <= CACHED_READ.as_micros() * results.len().max(READS_PER_THREAD_MIN) as u128
+    {
+        let Some(item) = items.split_off_first() else { return Ok(results) };
+        results.push(read(item)?);
     }
-    let rest = &keys[rows.len()..];
-    let mut parts = rest.chunks(rest.len().div_ceil(READ_THREADS_MAX).max(READS_PER_THREAD_MIN));
-    let own = parts.next().unwrap_or_default();
-    thread::scope(|scope| {
-        let start = |part| {
+    // Each thread takes one item after another, because their sizes differ.
+    let next = AtomicUsize::new(0);
+    let read_next = || {
+        let at = next.fetch_add(1, Relaxed);
+        Some((at, read(items.get(at)?).inspect_err(|_| next.store(items.len(), Relaxed))))
+    };
+    let work = || iter::from_fn(read_next).collect::<Vec<_>>();
+    let mut shared = thread::scope(|scope| {
+        let start = |_| {
             let permit = READ_THREADS.try_acquire().ok()?;
             let builder = thread::Builder::new().name("state-read".into());
-            builder.spawn_scoped(scope, move || (read(part), drop(permit)).0).ok()
+            builder.spawn_scoped(scope, move || (work(), drop(permit)).0).ok()
         };
-        let others: Vec<_> = parts.map(|part| (part, start(part))).collect();
-        rows.extend(read(own)?);
-        for (part, thread) in others {
-            let join = |thread: thread::ScopedJoinHandle<'_, _>| {
-                thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            };
-            rows.extend(thread.map_or_else(|| read(part), join)?);
+        let others: Vec<_> =
+            (1..READ_THREADS_MAX.min(items.len() / READS_PER_THREAD_MIN)).map_while(start).collect();
+        let mut shared = work();
+        for thread in others {
+            shared.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
         }
-        Ok(rows)
-    })
+        shared
+    });
+    shared.sort_unstable_by_key(|(at, _)| *at);
+    results.into_iter().map(Ok).chain(shared.into_iter().map(|(_, result)| result)).collect()
 }
 
 #[cfg(test)]
@@ -262,14 +236,18 @@ mod tests {
 
     #[test]
     fn threads_share_slow_reads_and_keep_their_order_and_errors() {
-        let keys: Vec<usize> = (0..100).collect();
-        let get = |key: &usize| {
+        let (items, done): (Vec<usize>, _) = ((0..100).collect(), AtomicUsize::new(0));
+        let read = |item: &usize| {
             thread::sleep(CACHED_READ * 2);
-            if *key == 99 { Err(*key) } else { Ok((*key, thread::current().id())) }
+            done.fetch_max(*item, Relaxed);
+            let begun = Instant::now();
+            while *item == 50 && done.load(Relaxed) < 89 {
+                assert!(begun.elapsed().as_secs() < 60, "other threads must read the items after a slow one");
+                thread::sleep(CACHED_READ);
+            }
+            if *item >= 90 { Err(*item) } else { Ok(*item) }
         };
-        let (read, threads): (Vec<_>, Vec<_>) = read_each(&keys[..99], get).unwrap().into_iter().unzip();
-        assert_eq!(read, keys[..99]);
-        assert!((2..=READ_THREADS_MAX).contains(&threads.chunk_by(PartialEq::eq).count()));
-        assert_eq!(read_each(&keys, get), Err(99));
+        assert_eq!(read_each(&items[..90], read).unwrap(), items[..90]);
+        assert_eq!(read_each(&items, read), Err(90));
     }
 }

@@ -11,7 +11,7 @@
 //! The section has, for each level, its runs, and for each run its tables: number u64, 0, checksum u128,
 //! sequence number u64. All numbers are little-endian, and all checksums are XXH3 of a whole file.
 
-use super::{StateError, VALUE_KEYSPACES, failed, task::Stop};
+use super::{StateError, VALUE_KEYSPACES, failed, reader::read_each, task::Stop};
 use std::{
     fs::{self, File},
     io::{self, Read},
@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 const KEYSPACES: &str = "keyspaces";
 /// Size of a read.
-const BUFFER_BYTES: usize = 1 << 20;
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// Returns the damaged or missing files of a state store. Calls `progress` with the bytes of each read.
 ///
@@ -54,14 +54,14 @@ pub(super) fn check_at_start(store: &Path, checked_bytes: u64) -> Result<Vec<Unc
         let bytes: u64 = tables.iter().flat_map(|(table, _)| table.metadata()).map(|file| file.len()).sum();
         let may_wait =
             bytes > checked_bytes && VALUE_KEYSPACES.iter().any(|id| keyspace.ends_with(id.to_string()));
-        for (table, checksum) in tables {
+        let waiting = read_each(&tables, |(table, checksum)| {
             // fjall reads the end of each table when it opens the store.
-            if may_wait && sfa::Reader::new(&table).is_ok() {
-                unchecked.push((table, checksum));
-            } else {
-                require_unchanged(&table, checksum)?;
+            if may_wait && sfa::Reader::new(table).is_ok() {
+                return Ok(Some((table.clone(), *checksum)));
             }
-        }
+            require_unchanged(table, *checksum).map(|()| None)
+        })?;
+        unchecked.extend(waiting.into_iter().flatten());
     }
     Ok(unchecked)
 }

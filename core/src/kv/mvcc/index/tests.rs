@@ -148,10 +148,14 @@ impl Both {
             }
             Step::Reload => {
                 let (mut writer, mut reader) = (LeafWriter::new(self.index.clone()), LeafReader::default());
+                let mut part = LeafReader::default();
                 loop {
                     let mut piece = Vec::new();
                     let is_complete = writer.write(3, 200, &mut piece);
-                    reader.read(&piece).expect("a valid piece");
+                    if piece.len() % 2 == 0 {
+                        reader.append(core::mem::take(&mut part)).expect("the next part");
+                    }
+                    part.read(&piece).expect("a valid piece");
                     // A damaged piece is rejected, or gives a valid index.
                     for at in (0..piece.len()).step_by(piece.len() / 8 + 1) {
                         let (mut damaged, mut other) = (piece.clone(), LeafReader::default());
@@ -164,6 +168,7 @@ impl Both {
                         break;
                     }
                 }
+                reader.append(part).expect("the last part");
                 let (index, size) = reader.finish();
                 assert_eq!(size.versions, self.model.values().map(Vec::len).sum::<usize>() as u64);
                 self.index = index;
@@ -247,6 +252,31 @@ fn copies_of_a_leaf_share_its_huge_keys() {
     }
     both.compare();
     snapshot.compare();
+}
+
+#[test]
+fn parts_of_a_checkpoint_are_joined_only_in_their_order() {
+    let mut both = Both::default();
+    (0..30).for_each(|_| both.push(b"a", first_version(1)));
+    (b'b'..b'k').for_each(|key| both.push(&[key], first_version(1)));
+    let (mut writer, mut pieces, mut piece) = (LeafWriter::new(both.index), Vec::new(), Vec::new());
+    while !writer.write(1, 1, &mut piece) {
+        pieces.push(core::mem::take(&mut piece));
+    }
+    let join = |order: &[usize]| {
+        let mut whole = LeafReader::default();
+        order.iter().try_for_each(|at| {
+            let mut part = LeafReader::default();
+            part.read(&pieces[*at]).expect("a valid piece");
+            whole.append(part)
+        })
+    };
+    // The first and the last piece have a leaf. The others have only older runs of the first key.
+    let last = pieces.len() - 1;
+    assert_eq!(join(&Vec::from_iter(0..=last)), Some(()));
+    for wrong in [&[1][..], &[0, 0], &[0, 2, 1], &[last, 0]] {
+        assert_eq!(join(wrong), None, "{wrong:?}");
+    }
 }
 
 #[test]

@@ -106,9 +106,12 @@ fn take_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     bytes.split_off(..length)
 }
 
-/// Builds an index from the pieces of a [`LeafWriter`].
+/// Builds an index from the pieces of a [`LeafWriter`]. A reader may begin at any piece, so that several
+/// can share the work.
 #[derive(Default)]
 pub(crate) struct LeafReader {
+    /// The older runs before the first leaf, with the positions of their keys. An earlier reader has their leaf.
+    leading: Vec<(usize, Vec<u8>)>,
     leaves: Vec<Arc<PackedLeaf>>,
     size: Size,
     /// The position of the key that the last older run belonged to, and the newest version of that run.
@@ -123,10 +126,24 @@ impl LeafReader {
         while let Some(&kind) = piece.split_off_first() {
             match usize::from(kind).checked_sub(1) {
                 None => self.read_leaf(&mut piece)?,
+                Some(at) if self.leaves.is_empty() => {
+                    self.leading.push((at, take_string(&mut piece)?.into()))
+                }
                 Some(at) => self.read_older_run(at, take_string(&mut piece)?)?,
             }
         }
         Some(())
+    }
+
+    /// Adds the work of a reader of the next pieces. `None` if they do not continue the pieces so far.
+    pub fn append(&mut self, mut next: Self) -> Option<()> {
+        next.leading.into_iter().try_for_each(|(at, run)| self.read_older_run(at, &run))?;
+        let Some(first) = next.leaves.first() else { return Some(()) };
+        let is_sorted = self.ends_before(first.entry(0));
+        self.leaves.append(&mut next.leaves);
+        self.size += next.size;
+        self.older = next.older;
+        is_sorted.then_some(())
     }
 
     pub fn finish(self) -> (Index, Size) {
@@ -158,13 +175,16 @@ impl LeafReader {
             read_long_keys(&mut leaf, lengths, piece)?;
             is_sorted = leaf.records().is_sorted_by(|one, next| one.suffix() < next.suffix());
         }
-        let first = leaf.records().next()?;
-        let previous = self.leaves.last().and_then(|previous| previous.records().next_back());
-        is_sorted &= previous.is_none_or(|previous| first.cmp_key(previous.key_in(&mut self.key)).is_gt());
+        is_sorted &= self.ends_before(leaf.records().next()?);
         self.size.key_bytes += leaf.records().map(KeyRecord::existing_key_bytes).sum::<u64>();
         self.older = None;
         self.leaves.push(Arc::new(leaf));
         is_sorted.then_some(())
+    }
+
+    fn ends_before(&mut self, next: KeyRecord<'_>) -> bool {
+        let last = self.leaves.last().and_then(|leaf| leaf.records().next_back());
+        last.is_none_or(|last| next.cmp_key(last.key_in(&mut self.key)).is_gt())
     }
 
     fn read_older_run(&mut self, at: usize, run: &[u8]) -> Option<()> {
