@@ -35,8 +35,20 @@ pub fn put_bytes(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
 /// A nested message is written even if it is empty.
 pub fn put_message(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(tag);
+    put_string(bytes, out);
+}
+
+/// Appends the length of `bytes`, and then `bytes`.
+pub(crate) fn put_string(bytes: &[u8], out: &mut Vec<u8>) {
     put_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
+}
+
+/// Removes a string of [`put_string`] from the front of `bytes`; `None` if it is malformed.
+#[inline]
+pub(crate) fn take_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(take_varint(bytes)?).ok()?;
+    bytes.split_off(..length)
 }
 
 pub(crate) fn put_varint(mut number: u64, out: &mut Vec<u8>) {

@@ -15,7 +15,7 @@
 use super::index::{Index, LeafReader, LeafWriter, Size, Version};
 use super::revision_id::{after, first_of};
 use crate::storage::codec;
-use crate::storage::protobuf::{put_varint, take_varint};
+use crate::storage::protobuf::{put_string, take_string};
 use crate::storage::{ReadFailed, StateReader, Table, WriteBatch};
 use crate::types::{Revision, RevisionId};
 use alloc::{format, string::String, vec::Vec};
@@ -82,8 +82,7 @@ pub(crate) struct IndexLog {
 impl IndexLog {
     /// Records a new version. An import may also record a key's newest version again, to replace it.
     pub fn note(&mut self, key: &[u8], version: &Version, batch: &mut WriteBatch) {
-        put_varint(key.len() as u64, &mut self.changes);
-        self.changes.extend_from_slice(key);
+        put_string(key, &mut self.changes);
         self.changes.extend_from_slice(&version.pack());
         if self.changes.len() >= ROW_BYTES {
             self.flush(batch);
@@ -281,8 +280,7 @@ impl Replay {
     fn take_change<'a>(&mut self, changes: &mut &'a [u8]) -> Result<Change<'a>, String> {
         let (last, imported) = (self.last, self.imported);
         let malformed = || format!("the change after {last} is malformed");
-        let key = take_varint(changes).and_then(|length| changes.split_off(..length.try_into().ok()?));
-        let (key, version) = (key.ok_or_else(malformed)?, *changes);
+        let (key, version) = (take_string(changes).ok_or_else(malformed)?, *changes);
         let id =
             Version::unpack(changes).filter(|version| version.may_follow(None)).ok_or_else(malformed)?.id;
         let replaces = id <= last;

@@ -16,7 +16,7 @@ use super::{
 use crate::kv::mvcc::index::{Index, Size, Version};
 use crate::kv::mvcc::revision_id::after;
 use crate::kv::mvcc::tree::{Leaf as _, Leaves};
-use crate::storage::protobuf::{put_varint, take_varint};
+use crate::storage::protobuf::{put_string, take_string};
 use crate::types::RevisionId;
 use alloc::{sync::Arc, vec::Vec};
 
@@ -94,16 +94,6 @@ fn read_long_keys(leaf: &mut PackedLeaf, lengths: &[[u8; 2]], piece: &mut &[u8])
         leaf.edit_side(at, |side| side.long_key = Some(key.into()));
     }
     Some(())
-}
-
-fn put_string(bytes: &[u8], out: &mut Vec<u8>) {
-    put_varint(bytes.len() as u64, out);
-    out.extend_from_slice(bytes);
-}
-
-fn take_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = usize::try_from(take_varint(bytes)?).ok()?;
-    bytes.split_off(..length)
 }
 
 /// Builds an index from the pieces of a [`LeafWriter`]. A reader may begin at any piece, so that several
