@@ -233,6 +233,7 @@ pub(super) fn read_each<I: Sync, T: Send, E: Send>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::HashSet;
 
     #[test]
     fn threads_share_slow_reads_and_keep_their_order_and_errors() {
@@ -245,9 +246,12 @@ mod tests {
                 assert!(begun.elapsed().as_secs() < 60, "other threads must read the items after a slow one");
                 thread::sleep(CACHED_READ);
             }
-            if *item >= 90 { Err(*item) } else { Ok(*item) }
+            if *item >= 90 { Err(*item) } else { Ok((*item, thread::current().id())) }
         };
-        assert_eq!(read_each(&items[..90], read).unwrap(), items[..90]);
+        let (results, threads): (Vec<_>, HashSet<_>) =
+            read_each(&items[..90], read).unwrap().into_iter().unzip();
+        assert_eq!(results, items[..90]);
+        assert!(threads.len() <= READ_THREADS_MAX, "{} threads have read", threads.len());
         assert_eq!(read_each(&items, read), Err(90));
     }
 }
