@@ -465,6 +465,12 @@ impl History {
             end.time = end.time.max(base.time);
             end.revision = end.revision.max(base.revision);
         }
+        if let Some((first, path)) = self.changes.last()
+            && !end.rows.is_empty()
+            && *first > end.revision.next()
+        {
+            end.damage.get_or_insert_with(|| format!("the changes before {} are incomplete", path.display()));
+        }
         Ok((end.revision > Revision(0)).then_some(end))
     }
 }

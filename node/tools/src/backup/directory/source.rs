@@ -343,6 +343,8 @@ fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>> {
     let (mut found, mut confirmations) = (None, Vec::new());
     for (place, (first, path)) in history.changes.iter().enumerate().rev() {
         let next_file = history.changes.get(place + 1).map(|(first, _)| *first);
+        let is_before_gap =
+            |last: Revision| next_file > Some(last.next()).max(base.map(|base| base.revision.next()));
         let mut reader = history.reader(path)?;
         let (mut last, mut confirmed) = (None, None);
         loop {
@@ -350,6 +352,11 @@ fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>> {
                 Ok(Some(HistoryRecord::Changes { revision, time: at, .. })) if at <= time => {
                     last = Some(revision)
                 }
+                Ok(None) if found.is_none() && last.is_some_and(is_before_gap) => bail!(
+                    "{} lacks later changes, so the revision of that time is unknown. Use --at with a revision \
+                     that `quorate snapshot status` lists",
+                    path.display()
+                ),
                 Ok(Some(HistoryRecord::Changes { .. }) | None) => break,
                 Ok(Some(HistoryRecord::Current(at))) => confirmed = Some(at),
                 Ok(Some(_)) => {}
@@ -444,5 +451,32 @@ impl History {
     pub fn change_bytes(&self, base: &Base) -> Result<u64> {
         let files = files_after(&self.changes, base.revision).iter();
         files.map(|(_, path)| Ok(path.metadata().map_err(failed("read", path))?.len())).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::directory::BackupDir;
+    use std::fs;
+
+    #[test]
+    fn a_cut_file_before_the_last_one_does_not_pass_for_the_end_of_the_changes() {
+        let root = tempfile::tempdir().unwrap();
+        let history = BackupDir::open(root.path(), None).unwrap().begin_history().unwrap();
+        fs::write(history.unfinished_snapshot(), []).unwrap();
+        history.add(&Base { revision: Revision(4), time: WallMs(1), ..Base::default() }).unwrap();
+        let mut changes = Vec::new();
+        for (revision, time) in [(Revision(5), WallMs(10)), (Revision(6), WallMs(20))] {
+            HistoryRecord::Changes { revision, time, rows: vec![Default::default()] }.encode(&mut changes);
+        }
+        fs::write(history.changes_from(Revision(7)), []).unwrap();
+        for (length, expected) in [(changes.len(), Some(Revision(6))), (changes.len() / 2, None)] {
+            fs::write(history.changes_from(Revision(5)), &changes[..length]).unwrap();
+            let history = &History::all(root.path(), None).unwrap()[0];
+            assert_eq!(choices_in(history, Moment::Newest).ok().map(|all| all[0].1), expected);
+            assert_eq!(revision_at(history, WallMs(20)).ok(), expected.map(Some));
+            assert!(choices_in(history, Moment::Revision(Revision(5))).is_ok_and(|all| all.len() == 1));
+        }
     }
 }
