@@ -29,6 +29,8 @@ const ITEM: u8 = 2;
 const END: u8 = 3;
 const CLEAR: u8 = 4;
 const TRAILER: &[u8] = b"FJL\x03";
+/// fjall begins the next journal only after this many bytes of batches.
+const FULL_JOURNAL_BYTES: u64 = 64_000_000;
 /// Size of a read.
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -110,7 +112,9 @@ pub(super) fn inspect(store: &Path, mark: &Mark) -> io::Result<JournalCheck> {
             );
             return Ok(JournalCheck::Damaged(what));
         }
-        if only_zeros(path, at)? {
+        // A cut between two batches leaves no invalid byte.
+        let is_cut = *id < mark.journal && at <= FULL_JOURNAL_BYTES;
+        if !is_cut && only_zeros(path, at)? {
             continue;
         }
         if id != newest {

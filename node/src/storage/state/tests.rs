@@ -342,6 +342,26 @@ fn damage_in_an_older_journal_is_an_error() {
 }
 
 #[test]
+fn an_older_journal_is_accepted_only_if_it_is_full() {
+    let directory = tempfile::tempdir().unwrap();
+    let open = || StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
+    let [journal, link, next] = ["0.jnl", "link", "1.jnl"].map(|name| directory.path().join(name));
+    let mut store = open();
+    // fjall may delete the journal as soon as it is full.
+    fs::hard_link(&journal, &link).unwrap();
+    for main in (2..40).take_while(|_| !next.exists()) {
+        store.keyspaces.revisions.insert(revision_key(id(main)), vec![7; 4_000_000]).unwrap();
+        store.keyspaces.revisions.rotate_memtable_and_wait().unwrap();
+    }
+    store.sync().unwrap();
+    drop(store);
+    fs::rename(&link, &journal).unwrap();
+    drop(open());
+    fs::write(&journal, []).unwrap();
+    assert!(open_error(directory.path()).contains("0.jnl is damaged at byte 0"));
+}
+
+#[test]
 fn a_missing_journal_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
     let journal = synced(directory.path());
