@@ -236,10 +236,22 @@ pub enum WalDamage {
 #[derive(Clone, Copy, Debug)]
 pub struct WalSettings {
     /// Below 4 GiB. A record that is larger than this gets a segment of its own size. Commands have at most
-    /// [`crate::command::COMMAND_BYTES`]. The first segment of a log has at most 1 MiB.
+    /// [`crate::command::COMMAND_BYTES`]. The first segment of a log has at most 1 MiB. Recovery rejects a
+    /// shorter spare file, so this must not grow for an existing log.
     pub segment_bytes: u64,
     /// Maximum number of old segments kept for reuse.
     pub spare_segments: usize,
+}
+
+/// Maximum size of the first segment. A start reads the newest segment to its end, so a small one lets a
+/// member with little data start fast.
+const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
+
+impl WalSettings {
+    /// The length of a new file for this segment, unless a record needs more.
+    fn usual_bytes(self, segment: SegmentId) -> u64 {
+        self.segment_bytes.min(if segment == SegmentId(1) { FIRST_SEGMENT_BYTES } else { u64::MAX })
+    }
 }
 
 impl Default for WalSettings {

@@ -1,7 +1,7 @@
 harm: Damage below the synced mark of the WAL is truncated like a torn tail.
 changes:
   - file: core/src/wal/recovery.rs
-    old: 'mended: Vec<SegmentTag>,'
+    old: 'mended: Vec<(SegmentId, Bytes)>,'
     add: 'ignores_rest: core::cell::Cell<bool>,'
   - file: core/src/wal/recovery.rs
     old: 'mended: Vec::new(),'

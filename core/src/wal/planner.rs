@@ -16,9 +16,6 @@ use rand_core::{RngCore, SeedableRng};
 
 /// Maximum number of segments removed per write, because each one costs a directory sync.
 const RETIRED_PER_WRITE: usize = 8;
-/// Maximum size of the first segment. A start reads the newest segment to its end, so a small one lets a
-/// member with little data start fast. Recovery accepts this length because it is a power of two.
-pub(super) const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 /// Typical size of a write, for the first allocation of the buffer.
 const WRITE_BYTES: usize = 4 << 10;
 
@@ -409,7 +406,9 @@ impl Planner {
         let Location { segment, offset, .. } = location;
         // A torn tail may have left a segment with only a preamble.
         let mut at = match offset {
-            0 if matches!(read_preamble(segment, bytes), Preamble::Whole(_)) => RECORDS_START,
+            0 if matches!(read_preamble(segment, bytes), Preamble::Own { is_whole: true, .. }) => {
+                RECORDS_START
+            }
             0 => return None,
             _ => 0,
         };
@@ -497,7 +496,7 @@ impl Planner {
             commit: self.state.commit,
         });
         self.start = 0;
-        self.buffer = preamble(self.tag);
+        self.buffer.resize(RECORDS_START, 0);
         self.encode(&header);
         if self.state.state != StateNumber::default() {
             self.encode(&Record::State(self.state.state));
@@ -506,13 +505,15 @@ impl Planner {
         let length = match self.spares.pop_front() {
             Some(capacity) if capacity >= needed => capacity,
             _ => {
-                let most = if self.tag.segment == SegmentId(1) { FIRST_SEGMENT_BYTES } else { u64::MAX };
-                let length = self.settings.segment_bytes.min(most).max(needed.next_multiple_of(4 << 10));
+                let length =
+                    self.settings.usual_bytes(self.tag.segment).max(needed.next_multiple_of(4 << 10));
                 self.ops.push(WalOp::Create { segment: self.tag.segment, length });
                 self.ops.push(WalOp::SyncDirectory);
                 length
             }
         };
+        self.buffer[..RECORDS_START]
+            .copy_from_slice(&preamble(self.tag, length.try_into().unwrap_or(u32::MAX)));
         self.recorded = self.recorded.max(self.synced_through);
         self.significant = LogPosition { segment: self.tag.segment, offset: self.offset() };
         self.log.segments.push_back(Segment::new(self.tag.segment, length, Some(self.log.end())));

@@ -3,7 +3,7 @@
 //! zeros, or old records of a reused segment.
 //!
 //! ```text
-//! preamble   magic [8]  version u8  zero [7]  segment u64  seed u64  crc32c u32  zeros
+//! preamble   magic [8]  version u8  zero [3]  file length u32  segment u64  seed u64  crc32c u32  zeros
 //! header     header crc32c u32  body crc32c u32  length u32  version u8  zero [3]
 //!            segment u64  seed u64  synced_through: segment u64, offset u64
 //! body       postcard of a `Record`, then zeros to the next boundary; the body's checksum covers them
@@ -89,11 +89,12 @@ const fn halves(seed: u64) -> (u32, u32) {
     (seed as u32, (seed >> 32) as u32)
 }
 
-/// The beginning of a segment, up to the first record.
-pub(super) fn preamble(tag: SegmentTag) -> Vec<u8> {
+/// The beginning of a segment, up to the first record. Its file has at least `file_bytes`.
+pub(super) fn preamble(tag: SegmentTag, file_bytes: u32) -> Vec<u8> {
     let mut front = Vec::with_capacity(RECORDS_START);
     front.extend_from_slice(&MAGIC);
-    front.extend_from_slice(&[PLAIN, 0, 0, 0, 0, 0, 0, 0]);
+    front.extend_from_slice(&[PLAIN, 0, 0, 0]);
+    front.extend_from_slice(&file_bytes.to_le_bytes());
     front.extend_from_slice(&tag.segment.0.to_le_bytes());
     front.extend_from_slice(&tag.seed.to_le_bytes());
     let checksum = crc32c_append(0, &front);
@@ -108,9 +109,8 @@ pub(super) fn preamble(tag: SegmentTag) -> Vec<u8> {
 pub(super) enum Preamble {
     /// Nothing of this segment: zeros, or the old content of a reused file.
     Blank,
-    Whole(SegmentTag),
-    /// One copy is intact. The other copy, or the space between them, is damaged.
-    Damaged(SegmentTag),
+    /// One copy is intact. Unless `is_whole`, the other copy or the space between them is damaged.
+    Own { tag: SegmentTag, file_bytes: u32, is_whole: bool },
     /// Written by a newer release.
     Newer(u8),
     /// Both copies contain data that is not a preamble of Quorate.
@@ -120,13 +120,14 @@ pub(super) enum Preamble {
 pub(super) fn read_preamble(segment: SegmentId, bytes: &[u8]) -> Preamble {
     let copies = [read_copy(segment, bytes, 0), read_copy(segment, bytes, BLOCK)];
     let own = |copy: &PreambleCopy| match copy {
-        PreambleCopy::Own(tag, version) => Some((*tag, *version)),
+        PreambleCopy::Own { tag, file_bytes, version } => Some((*tag, *file_bytes, *version)),
         _ => None,
     };
     match copies.iter().find_map(own) {
-        Some((_, version)) if version > PLAIN => Preamble::Newer(version),
-        Some((tag, _)) if bytes.starts_with(&preamble(tag)) => Preamble::Whole(tag),
-        Some((tag, _)) => Preamble::Damaged(tag),
+        Some((.., version)) if version > PLAIN => Preamble::Newer(version),
+        Some((tag, file_bytes, _)) => {
+            Preamble::Own { tag, file_bytes, is_whole: bytes.starts_with(&preamble(tag, file_bytes)) }
+        }
         None if copies.iter().all(|copy| matches!(copy, PreambleCopy::Foreign)) => Preamble::Foreign,
         None => Preamble::Blank,
     }
@@ -143,12 +144,16 @@ pub fn is_blank(segment: SegmentId, front: &[u8]) -> bool {
 pub(super) fn written_as(front: &[u8]) -> Option<SegmentId> {
     [0, BLOCK].into_iter().find_map(|at| {
         let segment = SegmentId(u64_at(front.get(at..at + PREAMBLE)?, 16));
-        matches!(read_copy(segment, front, at), PreambleCopy::Own(..)).then_some(segment)
+        matches!(read_copy(segment, front, at), PreambleCopy::Own { .. }).then_some(segment)
     })
 }
 
 enum PreambleCopy {
-    Own(SegmentTag, u8),
+    Own {
+        tag: SegmentTag,
+        file_bytes: u32,
+        version: u8,
+    },
     /// Zeros, an earlier use of the file, or damaged.
     Blank,
     Foreign,
@@ -164,7 +169,11 @@ fn read_copy(segment: SegmentId, bytes: &[u8], at: usize) -> PreambleCopy {
     }
     let tag = SegmentTag { segment: SegmentId(u64_at(copy, 16)), seed: u64_at(copy, 24) };
     let whole = crc32c_append(0, &copy[..PREAMBLE - 4]) == u32_at(copy, PREAMBLE - 4);
-    if whole && tag.segment == segment { PreambleCopy::Own(tag, copy[8]) } else { PreambleCopy::Blank }
+    if whole && tag.segment == segment {
+        PreambleCopy::Own { tag, file_bytes: u32_at(copy, 12), version: copy[8] }
+    } else {
+        PreambleCopy::Blank
+    }
 }
 
 /// The position of a record, for its cipher.

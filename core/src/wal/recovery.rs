@@ -18,7 +18,6 @@
 //! because no byte changes.
 
 use super::log::{Segment, SegmentedLog};
-use super::planner::FIRST_SEGMENT_BYTES;
 use super::planner::{HardState, InitialState, Planner, Resume};
 use super::record::{
     LogPosition, Preamble, RECORDS_START, ReadRecord, SegmentTag, holds_mark, preamble, read, read_preamble,
@@ -30,9 +29,6 @@ use crate::types::entry::Entry;
 use crate::types::{LogId, LogIndex, SegmentId};
 use alloc::{collections::VecDeque, format, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
-
-/// Segments are larger than this with every setting.
-const SEGMENT_BYTES_MIN: u64 = 32 << 10;
 
 /// Reads segments in the order of their ids.
 #[derive(Debug)]
@@ -57,8 +53,8 @@ pub struct Recovery {
     newest: Option<(SegmentTag, bool)>,
     /// Sizes of the files after it.
     spares: VecDeque<u64>,
-    /// Segments with one damaged copy of the preamble.
-    mended: Vec<SegmentTag>,
+    /// Segments with one damaged copy of the preamble, and their repaired beginnings.
+    mended: Vec<(SegmentId, Bytes)>,
 }
 
 #[derive(Debug)]
@@ -117,7 +113,6 @@ impl Recovery {
             Preamble::Newer(version) => return Err(WalDamage::Newer { segment, offset: 0, version }),
             Preamble::Foreign => return Err(WalDamage::Foreign { segment }),
             Preamble::Blank => {
-                self.check_length(segment, bytes.len() as u64)?;
                 // Spare files come after the log. A blank file before it is an error, unless nothing was ever
                 // synced.
                 if self.identity.is_none() && holds_mark(&bytes) {
@@ -129,15 +124,16 @@ impl Recovery {
                 }
                 return self.add_spare(segment, bytes.len() as u64, &bytes);
             }
-            Preamble::Damaged(tag) => {
-                let records = bytes.get(RECORDS_START..).unwrap_or_default();
-                bytes = [&preamble(tag), records].concat().into();
-                self.mended.push(tag);
+            Preamble::Own { tag, file_bytes, is_whole } => {
+                check_length(segment, bytes.len() as u64, file_bytes.into())?;
+                if !is_whole {
+                    let front = preamble(tag, file_bytes);
+                    bytes = [&front, bytes.get(RECORDS_START..).unwrap_or_default()].concat().into();
+                    self.mended.push((segment, front.into()));
+                }
                 tag
             }
-            Preamble::Whole(tag) => tag,
         };
-        self.check_length(segment, bytes.len() as u64)?;
         self.void_blanks(segment);
         self.log.segments.push_back(Segment::new(segment, bytes.len() as u64, None));
         let offset = self.read_chain(tag, &bytes)?;
@@ -163,13 +159,14 @@ impl Recovery {
     pub fn blank(&mut self, segment: SegmentId, length: u64, front: &[u8]) -> Result<(), WalDamage> {
         assert!(self.identity.is_some(), "the blank file {segment} comes before the log");
         self.check_order(segment)?;
-        self.check_length(segment, length)?;
         self.add_spare(segment, length, front)
     }
 
     /// A reused file has the content of an older segment. With that of a newer one, it is the end of the log under
     /// a wrong name.
     fn add_spare(&mut self, segment: SegmentId, length: u64, front: &[u8]) -> Result<(), WalDamage> {
+        // A segment also looks blank if it was cut within its preamble.
+        check_length(segment, length, self.settings.usual_bytes(segment))?;
         if let Some(written) = written_as(front).filter(|_| self.identity.is_some())
             && written > self.content.segment
         {
@@ -187,21 +184,6 @@ impl Recovery {
             }
             _ => Ok(()),
         }
-    }
-
-    /// A file has its full length before it becomes a segment. A shorter one was cut, and its missing records
-    /// leave no other trace. A shorter length is accepted if it is a power of two and at least
-    /// `SEGMENT_BYTES_MIN`, because the file may have been created with other settings.
-    fn check_length(&self, segment: SegmentId, length: u64) -> Result<(), WalDamage> {
-        let most = if segment == SegmentId(1) { FIRST_SEGMENT_BYTES } else { u64::MAX };
-        let usual = self.settings.segment_bytes.min(most);
-        if length >= usual || (length >= SEGMENT_BYTES_MIN && length.is_power_of_two()) {
-            return Ok(());
-        }
-        Err(corrupt(
-            LogPosition { segment, offset: length },
-            format!("the file ends here, but a segment has {usual} bytes"),
-        ))
     }
 
     /// Decides about the tail.
@@ -259,7 +241,7 @@ impl Recovery {
             before,
             entries: self.entries.into(),
             torn_tail,
-            mended: self.mended.iter().map(|tag| tag.segment).collect(),
+            mended: self.mended.iter().map(|(segment, _)| *segment).collect(),
             rewrites,
             planner,
         })
@@ -267,7 +249,7 @@ impl Recovery {
 
     /// Operations that repair preambles, and that rewrite the data which may exist only in the page cache.
     fn rewrites(&self) -> Vec<WalOp> {
-        let fronts = self.mended.iter().map(|tag| (tag.segment, 0, Bytes::from(preamble(*tag))));
+        let fronts = self.mended.iter().map(|(segment, front)| (*segment, 0, front.clone()));
         let tails = self.ends.iter().map(|end| {
             let LogPosition { segment, offset: to } = end.position;
             let from =
@@ -447,6 +429,18 @@ impl Recovery {
             });
         }
     }
+}
+
+/// A file has its full length before it becomes a segment. A shorter one was cut, and its missing records may
+/// leave no other trace.
+fn check_length(segment: SegmentId, length: u64, least: u64) -> Result<(), WalDamage> {
+    if length >= least {
+        return Ok(());
+    }
+    Err(corrupt(
+        LogPosition { segment, offset: length },
+        format!("the file ends here, but it must have {least} bytes"),
+    ))
 }
 
 fn corrupt(position: LogPosition, what: String) -> WalDamage {

@@ -44,11 +44,7 @@ impl DirectoryFaults {
             }
             Directory::BadLogCopy => {
                 host.mislaid.log = Some(host.disk.clone());
-                return host.disk.cut_or_swap(
-                    host.disk_rng.stream(),
-                    host.proven.0,
-                    world.parameters.wal.segment_bytes,
-                );
+                return host.disk.cut_or_swap(host.disk_rng.stream(), host.proven.0);
             }
             Directory::State => SimStore::default(),
             Directory::EarlierState => self.earlier.remove(&member).unwrap_or_default(),

@@ -227,7 +227,7 @@ impl SimDisk {
 
     /// Cuts one file short, or swaps the content of a synced segment with that of any other file. Half of the
     /// swaps take `proven`, the newest segment that is known to be synced.
-    pub fn cut_or_swap(&mut self, rng: &mut impl RngCore, proven: SegmentId, segment_bytes: u64) {
+    pub fn cut_or_swap(&mut self, rng: &mut impl RngCore, proven: SegmentId) {
         let files: Vec<FileId> = self.names.values().copied().collect();
         let synced = self.names.range(..=proven).count() as u64;
         if synced > 0 && files.len() > 1 && !one_in(rng, 4) {
@@ -237,8 +237,7 @@ impl SimDisk {
             let swapped = [(one, self.files[&other].clone()), (other, self.files[&one].clone())];
             self.files.extend(swapped);
         } else if let Some(file) = pick(rng, &files).and_then(|file| self.files.get_mut(file)) {
-            // The length is odd and short, because recovery accepts the lengths of other settings.
-            file.length = below(rng, file.length.min(segment_bytes) - 1) | 1;
+            file.length = below(rng, file.length);
         }
     }
 

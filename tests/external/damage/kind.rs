@@ -69,7 +69,9 @@ impl Kind {
                 return Ok(Some(format!("has bit {bit} of byte {offset} flipped")));
             }
             Self::Truncate => {
-                let length = used_byte(path, random)?;
+                let used = used_byte(path, random)?;
+                // An interrupted copy often ends at a power of two.
+                let length = if random.below(2) == 0 { used } else { used.next_power_of_two() / 2 };
                 fs::File::options().write(true).open(path)?.set_len(length)?;
                 return Ok(Some(format!("is truncated to {length} bytes")));
             }

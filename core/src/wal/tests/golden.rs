@@ -72,7 +72,7 @@ fn every_record_kind_keeps_its_bytes() {
 
 #[test]
 fn preamble_keeps_its_bytes() {
-    let front = preamble(INCARNATION);
+    let front = preamble(INCARNATION, 32 << 20);
     assert!(front[40..4096].iter().chain(&front[4096 + 40..]).all(|byte| *byte == 0));
     assert_eq!(front[..40], front[4096..4096 + 40]);
     insta::assert_snapshot!(format!("{} bytes, of which twice\n{}", front.len(), hex(&front[..40])));

@@ -288,6 +288,24 @@ pub(super) fn flip_below_the_synced_mark((mut disk, last, mark): (Disk, SegmentI
 }
 
 #[test]
+fn every_cut_of_the_newest_segment_is_detected() {
+    // The large entry gets a longer segment than usual.
+    for size in [10, 20_000] {
+        let (mut planner, mut disk) = started();
+        planner.append(&Record::Entry(entry(1, 3, size)));
+        write(&mut planner, &mut disk);
+        let newest = *disk.files.keys().last().unwrap();
+        while disk.files.get_mut(&newest).unwrap().pop().is_some() {
+            let end = (newest, disk.files[&newest].len() as u64);
+            let Err(WalDamage::Corrupt { segment, offset, .. }) = disk.recover() else {
+                panic!("the cut at {end:?} is not detected");
+            };
+            assert_eq!((segment, offset), end);
+        }
+    }
+}
+
+#[test]
 fn damaged_preamble_is_repaired_from_its_copy() {
     let (disk, ..) = long_log();
     let clean = disk.recover().unwrap();

@@ -661,7 +661,7 @@ fn an_interrupted_first_start_is_repeated_and_keeps_its_files() {
     let home = tempfile::tempdir().unwrap();
     let directory = open(home.path());
     let segment = directory.wal().join("0000000000000001.wal");
-    fs::write(&segment, vec![0; 64 << 10]).unwrap();
+    fs::write(&segment, vec![0; 1 << 20]).unwrap();
     assert!(recover(&directory, &flags("one"), MemoryBudget::default()).unwrap().founded);
     assert!(directory.wal().join("aside-1/0000000000000001.wal").exists() && !segment.exists());
     assert!(recover(&directory, &flags("one"), MemoryBudget::default()).unwrap().founded);
@@ -683,4 +683,18 @@ fn a_start_reads_one_mebibyte_of_a_new_log_and_no_spare_segment() {
     assert_eq!(bytes.get(), 1 << 20);
     spare.set_len(70_000).unwrap();
     assert!(matches!(read(), Err(LogError::Damaged(_))), "a truncated spare segment is damage");
+}
+
+/// An interrupted copy often ends at such a length.
+#[test]
+fn a_member_does_not_start_with_a_log_that_was_cut_at_a_power_of_two() {
+    let home = tempfile::tempdir().unwrap();
+    SingleMember::found(home.path(), WalSettings::default()).apply_founders();
+    let directory = open(home.path());
+    let path = directory.wal().join(segment_file_name(SegmentId(1)));
+    for power in (0..20).rev() {
+        fs::File::options().write(true).open(&path).unwrap().set_len(1 << power).unwrap();
+        let error = recover(&directory, &alone("one"), MemoryBudget::default()).unwrap_err();
+        assert!(format!("{error:#}").contains("it must have 1048576 bytes"), "{error:#}");
+    }
 }

@@ -74,6 +74,9 @@ pub(super) fn drill(rng: &mut Rng) -> Result<(), String> {
                 recovery.finish()
             };
             let read = recover(&files).map_err(|error| error.to_string())?;
+            let mut cut = files.clone();
+            cut[(newest.0 - ids[0].0) as usize].truncate(1 << (step % 13));
+            ensure!(recover(&cut).is_err(), "the WAL accepts a cut in its newest segment");
             if let Some(spare) = (1..ids.len()).find(|at| is_blank(ids[*at], &files[*at])) {
                 files.swap(spare - 1, spare);
                 ensure!(recover(&files).is_err(), "the WAL takes its newest segment for a spare file");
