@@ -1,7 +1,8 @@
 //! One member with five times as much data as it has memory, beside one with few keys.
 
 use super::{
-    Contestant, Options, Section, Session, cpu, footprint::mib, report::Large, settle, start_after_kill,
+    Contestant, Limited, Options, Section, Session, cpu, footprint::mib, report::Large, settle,
+    start_after_kill,
 };
 use harness::{
     load::{
@@ -10,7 +11,6 @@ use harness::{
         value,
     },
     prelude::*,
-    statistics::median,
 };
 
 pub const ID: &str = "large";
@@ -19,75 +19,96 @@ const MEMORY_BYTES: u64 = 2_000_000_000;
 const VALUE_BYTES: usize = 1_000;
 const PUTS_PER_TXN: usize = 100;
 const CLIENTS: usize = 100;
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 100;
+/// The duration of each load in a round, without `--seconds`.
+const RUN_TIME: Duration = Duration::from_millis(300);
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Number of runs of each contestant.
 pub fn runs(options: &Options) -> usize {
-    if options.selects(Section::Large, ID) { options.rounds(1) } else { 0 }
+    if options.selects(Section::Large, ID) { options.rounds(ROUNDS) } else { 0 }
 }
 
+/// The contestants keep their members and take short turns, because the speed of a machine changes during a fill.
 pub async fn run(session: &mut Session<'_>) -> Result<()> {
-    let rounds = runs(session.options);
+    let (options, rounds) = (session.options, runs(session.options));
     if rounds == 0 {
         return Ok(());
     }
+    let (few, many, memory, time) = match options.smoke {
+        true => (100, 1_000, None, Duration::from_millis(20)),
+        false => (10_000, 10_000_000, Some(MEMORY_BYTES), options.seconds.unwrap_or(RUN_TIME)),
+    };
+    let mut stores: Vec<_> = session.contestants.iter().map(|_| None).collect();
+    let measure = async |at: usize| {
+        let fill = async |keys| Store::fill(&session.contestants[at], keys, memory).await;
+        let (round, small, mut large) = match stores[at].take() {
+            Some(kept) => kept,
+            None => (1, fill(few).await?, fill(many).await?),
+        };
+        let first = (round - 1) * many / rounds;
+        let mut run = Large {
+            small_put_us: small.put_us(first, time).await?,
+            put_us: large.put_us(first, time).await?,
+            get_us: large.get_us(first, time).await?,
+            resident_mib: mib(large.member.cluster.members[0].resident_bytes()?),
+            start_s: None,
+        };
+        if round == rounds {
+            run.start_s = Some(large.restart().await?.as_secs_f64());
+        }
+        stores[at] = Some((round + 1, small, large));
+        Ok(run)
+    };
     let mut row = session.row(ID, "more data than memory", 1);
-    session.alternate(&mut row, rounds, async |at| measure(session, &session.contestants[at]).await).await;
+    session.alternate(&mut row, rounds, measure).await;
     session.report.large.push(row);
     session.save()
 }
 
-async fn measure(session: &Session<'_>, contestant: &Contestant) -> Result<Large> {
-    let (few, many, memory, rounds, time) = match session.options.smoke {
-        true => (100, 1_000, None, 1, Duration::from_millis(20)),
-        false => (10_000, 10_000_000, Some(MEMORY_BYTES), ROUNDS, session.options.run_time()),
-    };
-    let filled = async |keys: usize| {
-        let limited = contestant.start_within(1, &QUOTA, memory).await?;
+/// One member with this number of keys.
+struct Store {
+    member: Limited,
+    keys: usize,
+}
+
+impl Store {
+    async fn fill(contestant: &Contestant, keys: usize, memory_bytes: Option<u64>) -> Result<Self> {
+        let member = contestant.start_within(1, &QUOTA, memory_bytes).await?;
         let puts = |txn: usize| {
             (txn * PUTS_PER_TXN..).take(PUTS_PER_TXN).map(|number| message::op(put(number, keys)))
         };
         let write = async |connection: &Connection, txn| {
             connection.discard(TXN, &message::all(puts(txn).collect::<Vec<_>>())).await
         };
-        cpu_us(&limited.cluster, 16, Until::Operations(keys / PUTS_PER_TXN), write).await?;
-        anyhow::Ok(limited)
-    };
-    let (small, mut large) = (filled(few).await?, filled(many).await?);
-    let put_us = async |cluster: &Cluster, keys, round: usize| {
-        let write = async |connection: &Connection, number| {
-            connection.discard(PUT, &put(round * keys / rounds + number, keys)).await
-        };
-        cpu_us(cluster, CLIENTS, Until::Elapsed(time), write).await
-    };
-    let mut times = Vec::new();
-    for round in 0..rounds {
-        times.push((put_us(&small.cluster, few, round).await?, put_us(&large.cluster, many, round).await?));
+        cpu_us(&member.cluster, 16, Until::Operations(keys / PUTS_PER_TXN), write).await?;
+        Ok(Self { member, keys })
     }
-    let of = |figure: fn(&(f64, f64)) -> f64| median(times.iter().map(figure).collect());
-    let read = async |connection: &Connection, number: usize| {
-        // Another stride than that of the writes, so that neighbouring reads need distant rows.
-        let key = put(number * 1_009, many).key;
-        connection.discard(RANGE, &RangeRequest { key, ..RangeRequest::default() }).await
-    };
-    let get_us = cpu_us(&large.cluster, CLIENTS, Until::Elapsed(time), read).await?;
-    let resident_mib = mib(large.cluster.members[0].resident_bytes()?);
 
-    let start_s = start_after_kill(&mut large.cluster).await?.as_secs_f64();
-    let count = RangeRequest { count_only: true, ..message::range("/", "0") };
-    let found = large.cluster.range(count).await?.count;
-    if usize::try_from(found)? != many {
-        bail!("{found} of {many} keys are there after the restart");
+    async fn put_us(&self, first: usize, time: Duration) -> Result<f64> {
+        let write = async |connection: &Connection, number: usize| {
+            connection.discard(PUT, &put(first + number, self.keys)).await
+        };
+        cpu_us(&self.member.cluster, CLIENTS, Until::Elapsed(time), write).await
     }
-    Ok(Large {
-        small_put_us: of(|times| times.0),
-        put_us: of(|times| times.1),
-        put_ratio: of(|times| times.1 / times.0),
-        get_us,
-        resident_mib,
-        start_s,
-    })
+
+    async fn get_us(&self, first: usize, time: Duration) -> Result<f64> {
+        let read = async |connection: &Connection, number: usize| {
+            // Another stride than that of the writes, so that neighbouring reads need distant rows.
+            let key = put((first + number) * 1_009, self.keys).key;
+            connection.discard(RANGE, &RangeRequest { key, ..RangeRequest::default() }).await
+        };
+        cpu_us(&self.member.cluster, CLIENTS, Until::Elapsed(time), read).await
+    }
+
+    /// Returns the duration of a start after `kill -9`. Fails if a key is lost.
+    async fn restart(&mut self) -> Result<Duration> {
+        let time = start_after_kill(&mut self.member.cluster).await?;
+        let count = RangeRequest { count_only: true, ..message::range("/", "0") };
+        let (found, keys) = (self.member.cluster.range(count).await?.count, self.keys);
+        ensure!(usize::try_from(found)? == keys, "{found} of {keys} keys are there after the restart");
+        Ok(time)
+    }
 }
 
 /// A key of 32 bytes. Neighbouring numbers give distant keys, and `keys` numbers give all keys.

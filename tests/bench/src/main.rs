@@ -66,10 +66,10 @@ pub struct Options {
     /// Limit the memory of each member in the section "kubernetes", including its page cache. Needs root.
     #[arg(long, value_name = "MIB")]
     memory_mib: Option<u32>,
-    /// Number of rounds, each with one run for each server [default: 3 for speed rows, else 1]
+    /// Number of rounds, each with one run for each server [default: 3 for speed rows, 100 for large, else 1]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: Option<u16>,
-    /// Duration of one run [default: 2 for speed rows, 60 or 660 for the loads of kubernetes]
+    /// Duration of one run [default: 2 for speed rows, 0.3 for large, 60 or 660 for the loads of kubernetes]
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
     /// Duration of the never-stops events that have no end of their own, such as stalled watches.

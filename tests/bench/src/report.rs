@@ -105,19 +105,19 @@ pub const FOOTPRINTS: [(&str, Figure<Footprint>); 6] = [
 pub struct Large {
     pub small_put_us: f64,
     pub put_us: f64,
-    pub put_ratio: f64,
     pub get_us: f64,
     pub resident_mib: f64,
-    pub start_s: f64,
+    /// Only the last round ends with a restart.
+    pub start_s: Option<f64>,
 }
 
 const LARGE: [(&str, Figure<Large>); 6] = [
     ("CPU of a put with 10,000 keys, µs", |run| run.small_put_us),
     ("CPU of a put with 10,000,000 keys, µs", |run| run.put_us),
-    ("ratio of these two", |run| run.put_ratio),
+    ("ratio of these two", |run| run.put_us / run.small_put_us),
     ("CPU of a get from the disk, µs", |run| run.get_us),
     ("resident memory, MiB", |run| run.resident_mib),
-    ("start after kill -9, s", |run| run.start_s),
+    ("start after kill -9, s", |run| run.start_s.unwrap_or(f64::NAN)),
 ];
 
 /// The writes during one event.
