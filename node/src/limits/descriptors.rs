@@ -5,8 +5,9 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// File descriptors reserved for log segments, journals, peers, listeners and threads.
 const OWN: usize = 160;
-/// Maximum number of table files that one state store keeps open. 900 is also the default of fjall.
-const TABLES_MAX: usize = 900;
+/// Maximum number of table files that one state store keeps open, which is up to 64 GiB of values. A read of any
+/// other file must open it first.
+const TABLES_MAX: usize = 8_192;
 const TABLES_MIN: usize = 16;
 /// Two state stores are open while a snapshot is received.
 const STORES: usize = 2;
@@ -91,6 +92,6 @@ mod tests {
         };
         assert_eq!(shares(256), (16, 32, 32));
         assert_eq!(shares(1_024), (64, 128, 608));
-        assert_eq!(shares(1 << 20), (900, 256, (1 << 20) - 2_216));
+        assert_eq!(shares(1 << 20), (8_192, 256, (1 << 20) - 16_800));
     }
 }
