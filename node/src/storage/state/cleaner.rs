@@ -30,6 +30,11 @@ const RESERVED_BYTES: u64 = 16 << 20;
 const ROOMY_BYTES: u64 = 1 << 30;
 /// The least pause after each step, because the disk also serves the log.
 const PAUSE: Duration = Duration::from_millis(10);
+/// The longest pause while the cleaner hurries, and otherwise.
+const HURRIED_PAUSE_MAX: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Unless the cleaner hurries, a pause is this many times as long as the step before it.
+const PAUSE_PER_STEP: u32 = 4;
 
 /// Cleans once.
 ///
@@ -68,6 +73,9 @@ fn try_clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(
     let mut kept_by_readers: Vec<PathBuf> = Vec::new();
     let folder = keyspaces.parts.path();
     let free_bytes = || free_bytes(folder).map_err(failed("measure the free space of", folder));
+    let stored_bytes = || keyspaces.revisions.disk_space() + keyspaces.parts.disk_space();
+    let last_write = || keyspaces.revisions.tree.get_highest_memtable_seqno();
+    let (initial_bytes, mut freed_bytes) = (stored_bytes(), 0);
     for (number, rewrite) in (last_number.map_or(0, |last| last + 1)..).zip(rewrites) {
         let files: Vec<PartFile> = parts[rewrite.parts.clone()].iter_mut().filter_map(Option::take).collect();
         let needs_copy = !rewrite.kept.is_empty();
@@ -77,7 +85,7 @@ fn try_clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(
             }
             kept_by_readers.retain(|path| path.exists());
         }
-        let begun = Instant::now();
+        let (begun, write_before) = (Instant::now(), last_write());
         if needs_copy {
             if free_bytes()? < rewrite.kept_bytes + RESERVED_BYTES {
                 continue;
@@ -85,12 +93,48 @@ fn try_clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(
             copy(keyspaces, &files, &rewrite, number)?;
             kept_by_readers.extend(files.iter().map(|file| file.table.path.to_path_buf()));
         }
+        freed_bytes +=
+            files.iter().map(|file| file.part.bytes).sum::<u64>().saturating_sub(rewrite.kept_bytes);
         files.into_iter().try_for_each(|file| delete(file.keyspace(keyspaces), &file.table))?;
-        if stop.wait(begun.elapsed().clamp(PAUSE, PAUSE * 10)) {
+        let step = Step {
+            time: begun.elapsed(),
+            saw_writes: last_write() != write_before,
+            stored_bytes: stored_bytes(),
+            target_bytes: initial_bytes.saturating_sub(freed_bytes / 2),
+            // Files without needed rows are deleted even if the free space is unknown.
+            free_bytes: free_bytes().unwrap_or(0),
+        };
+        if stop.wait(step.pause()) {
             break;
         }
     }
     Ok(())
+}
+
+/// A finished rewrite.
+#[derive(Clone, Copy)]
+struct Step {
+    time: Duration,
+    saw_writes: bool,
+    /// The size of the revision table.
+    stored_bytes: u64,
+    /// Its size if writes had added half as much as this cleaning has freed. If the cleaner only kept up with
+    /// the writes, each cleaning could leave more garbage than the one before.
+    target_bytes: u64,
+    /// The free space of the disk.
+    free_bytes: u64,
+}
+
+impl Step {
+    /// On a busy machine, writes queue during a step, and a long pause lets the member catch up.
+    fn pause(self) -> Duration {
+        let has_room = self.free_bytes >= self.stored_bytes.max(ROOMY_BYTES);
+        if self.saw_writes && has_room && self.stored_bytes <= self.target_bytes {
+            (self.time * PAUSE_PER_STEP).clamp(PAUSE, PAUSE_MAX)
+        } else {
+            self.time.clamp(PAUSE, HURRIED_PAUSE_MAX)
+        }
+    }
 }
 
 /// Writes the kept rows of `files` into a new, synced file with this number. It bypasses fjall's journal.
@@ -147,4 +191,29 @@ fn read_kept(
 fn delete(keyspace: &Keyspace, table: &Table) -> Result<(), StateError> {
     let keys = &table.metadata.key_range;
     Ok(keyspace.tree.drop_range(keys.min().clone()..=keys.max().clone())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cleaner_yields_to_writes_unless_it_falls_behind_or_the_disk_has_little_room() {
+        let step = Step {
+            time: Duration::from_millis(300),
+            saw_writes: true,
+            stored_bytes: 9 << 30,
+            target_bytes: 10 << 30,
+            free_bytes: 50 << 30,
+        };
+        assert_eq!(step.pause(), Duration::from_millis(1_200));
+        assert_eq!(Step { time: Duration::from_secs(60), ..step }.pause(), PAUSE_MAX);
+        let hurried = [
+            Step { saw_writes: false, ..step },
+            Step { stored_bytes: 11 << 30, ..step },
+            Step { free_bytes: 8 << 30, ..step },
+            Step { stored_bytes: 1 << 20, free_bytes: 500 << 20, ..step },
+        ];
+        assert_eq!(hurried.map(Step::pause), [HURRIED_PAUSE_MAX; 4]);
+    }
 }
