@@ -11,6 +11,7 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants
     crate::auth::tokens::simple => REMEMBERED_MAX;
     crate::backend::watch_stream => STREAM_REQUESTS;
     crate::console::search => SEARCH_CPU_PERCENT;
+    crate::grpc::kv::slices => LARGE_SLICE_BYTES SLOW_SLICE;
     crate::grpc::lease => KEEP_ALIVES_AHEAD;
     crate::grpc::lock_queue => LEAVE_ATTEMPTS;
     crate::grpc::maintenance::snapshot => PIECE_BYTES;

@@ -84,6 +84,12 @@ impl Limits {
         }
     }
 
+    /// Whether long work uses less than half of its turns, and none of it waits because of pacing.
+    pub fn has_idle_turns(&self) -> bool {
+        self.accounts[Pool::Turns as usize].held.load(Relaxed) < self.processors
+            && Arc::strong_count(&self.pace.gates[0]) == 1
+    }
+
     /// A read is at most this many times as fast without pacing.
     pub fn unpaced_speedup(&self) -> f64 {
         ((PAUSE_TURNS_MAX + 1) * self.processors.max(2)) as f64

@@ -4,11 +4,15 @@ use crate::local::Local;
 use crate::transport::{Routes, grpc_routes};
 use prometheus_client::registry::Registry;
 use quorate_web::{
-    Options, ServerContext,
+    Options, Runtime, ServerContext,
     proto::etcdserverpb::{
         CompactionRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
         kv_client::KvClient, request_op::Request, response_op::Response,
     },
+};
+use std::{
+    cell::Cell,
+    time::{Duration, Instant},
 };
 
 /// A member with one value of 1 MiB and many small ones.
@@ -81,4 +85,31 @@ async fn a_write_returns_the_top_of_a_long_sorted_range() {
     let Some(Response::ResponseRange(inner)) = &txn.responses[1].response else { panic!("no range") };
     let alone = kv.range(top).await.expect("served").into_inner();
     assert_eq!((&inner.kvs, inner.more, inner.count), (&alone.kvs, true, 101));
+}
+
+#[tokio::test]
+async fn a_busy_member_sends_a_range_in_fewer_slices() {
+    thread_local! {
+        static NOW: Cell<Instant> = Cell::new(Instant::now());
+        static DELAY_OF_TASK: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+        static TASKS: Cell<u32> = const { Cell::new(0) };
+    }
+    let mut kv = filled().await;
+    let runtime = Runtime {
+        now: || NOW.get(),
+        spawn: |task| {
+            NOW.set(NOW.get() + DELAY_OF_TASK.get());
+            TASKS.set(TASKS.get() + 1);
+            tokio::spawn(task);
+        },
+        sleep: |_| Box::pin(std::future::pending()),
+    };
+    runtime.replace_tokio();
+    let mut range = async |delay_ms| {
+        DELAY_OF_TASK.set(Duration::from_millis(delay_ms));
+        (kv.range(all()).await.expect("served").into_inner(), TASKS.take())
+    };
+    let ((quiet, quiet_tasks), (busy, busy_tasks)) = (range(0).await, range(10).await);
+    assert!(busy == quiet, "the responses differ");
+    assert!(busy_tasks * 2 < quiet_tasks, "{busy_tasks} tasks, and {quiet_tasks} on a quiet member");
 }

@@ -29,11 +29,19 @@ use quorate_core::{
     command::{OpReply, RequestError, TxnReply},
     kv::mvcc::{EncodedKeyValue, Meter, Unread},
 };
-use std::{collections::VecDeque, convert::Infallible, time::Instant};
+use std::{
+    collections::VecDeque,
+    convert::Infallible,
+    time::{Duration, Instant},
+};
 
 /// A slice takes 1/N of the free memory, where N is this number. So many readers get small slices.
 const SLICE_PART: usize = 64;
 const SLICE_BYTES_MIN: usize = 32 << 10;
+/// On a busy machine, a slice waits for threads much longer than it works. With slices of the usual size, a list in
+/// pages could last until its revision is compacted. So a larger slice follows one that took this long.
+pub(crate) const SLOW_SLICE: Duration = Duration::from_millis(10);
+pub(crate) const LARGE_SLICE_BYTES: u64 = 8 * SLICE_BYTES;
 /// The JSON of a key-value that no store has. It marks the place of unread ones.
 const PLACEHOLDER: &str = r#"{"version":"-1"}"#;
 
@@ -48,6 +56,8 @@ pub(crate) struct Slices {
     /// The time of the first slice, and the bytes of all slices so far.
     begun: Option<Instant>,
     read_bytes: u64,
+    /// Whether the last slice took [`SLOW_SLICE`].
+    was_slow: bool,
     /// Memory for the order of the first part.
     sorting: Option<Reservation>,
     /// Whether the transport must get the response in one piece.
@@ -156,7 +166,7 @@ impl Slices {
             let mut slice = ResponseBody::new(response, permit);
             stream::iter(std::iter::from_fn(move || slice.next_piece(piece_bytes).map(Ok)))
         };
-        self.stream(service, call, SLICE_BYTES).map_ok(pieces).try_flatten().boxed()
+        self.stream(service, call, LARGE_SLICE_BYTES).map_ok(pieces).try_flatten().boxed()
     }
 
     /// Each slice ends after the key-value that reaches `bytes_max`, or earlier.
@@ -186,13 +196,17 @@ impl Slices {
             self.sorting = Some(limits.claim(Pool::Results, connection).wait_for(bytes).await);
         }
         let room = limits.claim(Pool::Responses, connection).room();
+        // Other long work must not wait longer for its turn.
+        let is_large = self.was_slow && limits.has_idle_turns();
+        let bytes_max = if is_large { bytes_max } else { bytes_max.min(SLICE_BYTES as usize) };
         let (bytes, whole_bytes) = ((room / SLICE_PART).clamp(SLICE_BYTES_MIN, bytes_max), self.bytes);
         let bytes = bytes.min(limits.options.slice_bytes_max);
         let bytes = if self.is_whole { usize::MAX / 2 } else { bytes };
         let most = whole_bytes.min(bytes as u64 + self.largest_bytes) as usize;
         let mut reserved = limits.reserve_response(connection, most, whole_bytes).await;
         // A read that is too far behind to meet its deadline gains nothing by an end of its pacing.
-        let begun = *self.begun.get_or_insert_with(now);
+        let slice_begun = now();
+        let begun = *self.begun.get_or_insert(slice_begun);
         let rate = (self.read_bytes + most as u64) as f64 / (now() - begun).as_secs_f64();
         let needed_s = whole_bytes.saturating_sub(self.read_bytes) as f64 / rate / limits.unpaced_speedup();
         call.context
@@ -211,11 +225,12 @@ impl Slices {
             Ok::<_, RequestError>((slice, reserved, self))
         });
         let unpaced_slices = if whole_bytes > UNPACED_SLICES * SLICE_BYTES { 0 } else { UNPACED_SLICES };
-        let (slice, reserved, rest) = match (whole_bytes <= INLINE_BYTES).then(|| (&mut work).now_or_never())
-        {
-            Some(Some(done)) => done?,
-            _ => call.in_turns(&service.server, unpaced_slices..u64::MAX, work).await??,
-        };
+        let (slice, reserved, mut rest) =
+            match (whole_bytes <= INLINE_BYTES).then(|| (&mut work).now_or_never()) {
+                Some(Some(done)) => done?,
+                _ => call.in_turns(&service.server, unpaced_slices..u64::MAX, work).await??,
+            };
+        rest.was_slow = now() - slice_begun >= SLOW_SLICE;
         let permit = limits.permit(reserved);
         Ok((WithPermit { response: permit.attach(slice.into()), permit }, rest))
     }
