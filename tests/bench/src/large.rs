@@ -46,11 +46,11 @@ pub async fn run(session: &mut Session<'_>) -> Result<()> {
             Some(kept) => kept,
             None => (1, fill(few).await?, fill(many).await?),
         };
-        let first = (round - 1) * many / rounds;
+        let first = |store: &Store| (round - 1) * (store.keys / rounds);
         let mut run = Large {
-            small_put_us: small.put_us(first, time).await?,
-            put_us: large.put_us(first, time).await?,
-            get_us: large.get_us(first, time).await?,
+            small_put_us: small.put_us(first(&small), time).await?,
+            put_us: large.put_us(first(&large), time).await?,
+            get_us: large.get_us(first(&large), time).await?,
             resident_mib: mib(large.member.cluster.members[0].resident_bytes()?),
             start_s: None,
         };
@@ -94,8 +94,8 @@ impl Store {
 
     async fn get_us(&self, first: usize, time: Duration) -> Result<f64> {
         let read = async |connection: &Connection, number: usize| {
-            // Another stride than that of the writes, so that neighbouring reads need distant rows.
-            let key = put((first + number) * 1_009, self.keys).key;
+            // The rows are in the order of their numbers. Near ones would be read ahead by the kernel.
+            let key = put(scatter(first + number, self.keys), self.keys).key;
             connection.discard(RANGE, &RangeRequest { key, ..RangeRequest::default() }).await
         };
         cpu_us(&self.member.cluster, CLIENTS, Until::Elapsed(time), read).await
@@ -111,11 +111,16 @@ impl Store {
     }
 }
 
-/// A key of 32 bytes. Neighbouring numbers give distant keys, and `keys` numbers give all keys.
-fn put(number: usize, keys: usize) -> PutRequest {
+/// Neighbouring numbers give distant results, and `keys` numbers give all results below `keys`.
+const fn scatter(number: usize, keys: usize) -> usize {
     /// Has no factor in common with a power of ten.
     const STRIDE: usize = 6_180_339;
-    let key = format!("/registry/objects/{:014}", number * STRIDE % keys);
+    number * STRIDE % keys
+}
+
+/// A put with a key of 32 bytes.
+fn put(number: usize, keys: usize) -> PutRequest {
+    let key = format!("/registry/objects/{:014}", scatter(number, keys));
     PutRequest { key: key.into(), value: value(number, VALUE_BYTES), ..PutRequest::default() }
 }
 
