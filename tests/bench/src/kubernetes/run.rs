@@ -156,11 +156,14 @@ impl Run<'_> {
                 self.sample()?;
             }
             let (written, Sample { disk_mib, memory_mib }) = (self.objects.written.get(), self.sample()?);
+            let recent = self.recent.take();
             self.session.show(&format!(
-                "{server}, {}: {written} keys written, {:.0}/s, p99 {:.0} ms, {} failed, disk {} MiB, memory {} MiB",
+                "{server}, {}: {written} keys written, {:.0}/s, p99 {:.0} ms, longest {:.0} ms, {} failed, \
+                 disk {} MiB, memory {} MiB",
                 self.phase.borrow(),
                 (written - before) as f64 / start.elapsed().as_secs_f64(),
-                self.recent.take().percentile_ms(99.0),
+                recent.percentile_ms(99.0),
+                recent.percentile_ms(100.0),
                 self.failed.get(),
                 number(disk_mib),
                 number(memory_mib),
