@@ -43,6 +43,15 @@ async fn power_cuts_lose_no_acknowledged_write_of_encrypted_members() -> Result<
     cut_repeatedly(true).await
 }
 
+#[test]
+fn a_cut_before_the_first_instruction_of_a_member_changes_nothing() -> Result<()> {
+    let (disk, undo) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    fs::write(disk.path().join("file"), "synced")?;
+    assert_eq!(cut_power(disk.path(), undo.path(), &mut random()?)?, Losses::default());
+    assert_eq!(fs::read(disk.path().join("file"))?, b"synced");
+    Ok(())
+}
+
 /// Shows that the other tests can fail.
 #[tokio::test]
 async fn a_power_cut_loses_data_with_unsafe_no_fsync() -> Result<()> {
@@ -82,7 +91,7 @@ async fn cut_repeatedly(is_encrypted: bool) -> Result<()> {
         let sync = (syncs * (2 * number + 1) / (2 * clusters)).max(1);
         let mut rack = Rack::new(&[], is_encrypted)?;
         for cut in [Cut::AfterFailure(sync), Cut::After(run_time * (random.next_u32() % 1000) / 1000)] {
-            losses.add(rack.cut(cut, &mut random).await?);
+            losses.add(rack.cut(cut, &mut random).await.with_context(|| format!("the cut {cut:?}"))?);
         }
         rack.recover().await?;
     }

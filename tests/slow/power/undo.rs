@@ -391,6 +391,10 @@ pub fn close_notes(undo: &Path) -> io::Result<bool> {
 /// # Errors
 /// Errors of the file system.
 pub fn cut_power(disk: &Path, undo: &Path, random: &mut impl RngCore) -> io::Result<Losses> {
+    // A process that is killed before `unsynced.c` is loaded has changed nothing.
+    if fs::read_dir(undo)?.next().is_none() {
+        return Ok(Losses::default());
+    }
     let (bytes, after) = (fs::read(undo.join(NOTES))?, disk.with_extension("after"));
     let link: PlaceFile = |source, target| fs::hard_link(source, target);
     let losses = build_remains(Tree::of(disk, undo)?, &read_notes(&bytes), &after, link, random)?;
