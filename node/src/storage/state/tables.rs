@@ -48,9 +48,13 @@ pub(super) type Unchecked = (PathBuf, u128);
 pub(super) fn check_at_start(store: &Path, checked_bytes: u64) -> Result<Vec<Unchecked>, StateError> {
     let mut unchecked = Vec::new();
     for (keyspace, current) in keyspaces(store).map_err(failed("read the keyspaces of", store))? {
-        let Some((list, checksum)) = current_list(&keyspace, &current) else { continue };
+        let (list, checksum) = current_list(&keyspace, &current).map_err(StateError::Lost)?;
         require_unchanged(&list, checksum)?;
-        let tables = read_list(&list).unwrap_or_default();
+        if !list.try_exists().map_err(failed("read", &list))? {
+            continue;
+        }
+        let unreadable = || StateError::Failed(format!("cannot read the list of tables {}", list.display()));
+        let tables = read_list(&list).ok_or_else(unreadable)?;
         let bytes: u64 = tables.iter().flat_map(|(table, _)| table.metadata()).map(|file| file.len()).sum();
         let may_wait =
             bytes > checked_bytes && VALUE_KEYSPACES.iter().any(|id| keyspace.ends_with(id.to_string()));
@@ -113,10 +117,12 @@ fn keyspaces(store: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
     Ok(found)
 }
 
-/// The list that the file `current` names, with its checksum.
-fn current_list(keyspace: &Path, mut current: &[u8]) -> Option<(PathBuf, u128)> {
-    let (list, checksum) = (number::<8>(&mut current)?, number::<16>(&mut current)?);
-    (current == [0]).then(|| (keyspace.join(format!("v{list}")), checksum))
+/// The list that the file `current` names, with its checksum, or a description of the damage.
+fn current_list(keyspace: &Path, mut current: &[u8]) -> Result<(PathBuf, u128), String> {
+    match (number::<8>(&mut current), number::<16>(&mut current), current) {
+        (Some(list), Some(checksum), [0]) => Ok((keyspace.join(format!("v{list}")), checksum)),
+        _ => Err(format!("{} is damaged", keyspace.join("current").display())),
+    }
 }
 
 fn is_absent(error: &io::Error) -> bool {
@@ -124,8 +130,9 @@ fn is_absent(error: &io::Error) -> bool {
 }
 
 fn check_keyspace(keyspace: &Path, current: &[u8], progress: &dyn Fn(usize)) -> io::Result<Vec<String>> {
-    let Some((list, checksum)) = current_list(keyspace, current) else {
-        return Ok(vec![format!("{} is damaged", keyspace.join("current").display())]);
+    let (list, checksum) = match current_list(keyspace, current) {
+        Ok(found) => found,
+        Err(damage) => return Ok(vec![damage]),
     };
     if let Some(damage) = damage_of(&list, checksum, progress)? {
         return Ok(vec![damage]);
@@ -230,6 +237,18 @@ mod tests {
         let opened = StateStore::open(store, MemoryBudget::default(), None);
         let names_file = |what: &String| what.contains(file.to_str().unwrap());
         assert!(matches!(&opened, Err(StateError::Lost(what)) if names_file(what)), "{opened:?}");
+    }
+
+    /// fjall reads only the number of the list, so it would open the keyspace without any check.
+    #[test]
+    fn a_list_of_tables_without_its_checksum_loses_the_state() {
+        let (root, keyspace) = create();
+        let current = keyspace.join("current");
+        let intact = fs::read(&current).unwrap();
+        for length in (0..intact.len()).rev() {
+            fs::write(&current, &intact[..length]).unwrap();
+            assert_lost(root.path(), &current);
+        }
     }
 
     #[test]
