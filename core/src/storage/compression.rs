@@ -16,6 +16,12 @@ use bytes::Bytes;
 pub(crate) const COMPRESSED_FROM_BYTES: usize = 384;
 /// A value is compressed only if that saves this fraction of it.
 const SAVED_SHARE: usize = 8;
+/// A value up to this size is compressed only if a sample of it does not look random. In a longer value, LZ4
+/// skips random bytes quickly, and they may repeat.
+const SAMPLED_VALUE_BYTES_MAX: usize = 2 << 10;
+const SAMPLE_BYTES: u16 = 64;
+/// A sample with this many different bytes looks random. Random bytes have 57 on average, and Base64 has 41.
+const RANDOM_SAMPLE_KINDS: u32 = 53;
 const HEADER_BYTES: usize = 8;
 /// No LZ4 block grows by a larger factor when it is decompressed.
 const RATIO_MAX: usize = 255;
@@ -99,6 +105,9 @@ impl<'a> Compressed<'a> {
 /// Returns the tagged, compressed form of a value. `None` if the value is short or hardly shrinks.
 pub(crate) fn compress(value: &[u8]) -> Option<Bytes> {
     let length = u32::try_from(value.len()).ok().filter(|_| value.len() >= COMPRESSED_FROM_BYTES)?;
+    if value.len() <= SAMPLED_VALUE_BYTES_MAX && looks_random(value) {
+        return None;
+    }
     let block = lz4_flex::block::compress(value);
     if HEADER_BYTES + block.len() > value.len() - value.len() / SAVED_SHARE {
         return None;
@@ -109,6 +118,17 @@ pub(crate) fn compress(value: &[u8]) -> Option<Bytes> {
     let mut plain = Vec::new();
     Value::of_tagged(&tagged)?.append_to(&mut plain)?;
     (plain == value).then(|| tagged.into())
+}
+
+/// Recognises most encrypted or compressed values. `value` must not be empty.
+fn looks_random(value: &[u8]) -> bool {
+    let mut seen = [0_u64; 4];
+    for number in 0..SAMPLE_BYTES {
+        // Steps of the golden ratio cover the value evenly, and do not hit the same field in each record of an array.
+        let byte = value[usize::from(number.wrapping_mul(0x9e37)) * value.len() / (1 << u16::BITS)];
+        seen[usize::from(byte / 64)] |= 1 << (byte % 64);
+    }
+    seen.iter().map(|bits| bits.count_ones()).sum::<u32>() >= RANDOM_SAMPLE_KINDS
 }
 
 /// Returns the tagged form of a value that stays plain.
@@ -146,6 +166,27 @@ mod tests {
         let mut random = [0; 10_000];
         ChaCha20Rng::seed_from_u64(1).fill_bytes(&mut random);
         assert_eq!([compress(&random), compress(&[0; COMPRESSED_FROM_BYTES - 1])], [None, None]);
+    }
+
+    #[test]
+    fn a_sample_recognises_most_random_values_but_no_half_empty_records() {
+        let (mut random, mut missed) = (ChaCha20Rng::seed_from_u64(1), 0);
+        let lengths = COMPRESSED_FROM_BYTES..SAMPLED_VALUE_BYTES_MAX + 1;
+        for length in lengths.clone() {
+            let mut value = alloc::vec![0; length];
+            random.fill_bytes(&mut value);
+            missed += usize::from(!looks_random(&value));
+            value.chunks_exact_mut(32).for_each(|record| record[16..].fill(0));
+            assert!(compress(&value).is_some(), "{length} bytes");
+        }
+        assert!(missed < lengths.len() / 10, "{missed}");
+    }
+
+    #[test]
+    fn repeated_random_bytes_are_compressed_only_in_a_long_value() {
+        let repeated = |length| (0..251).cycle().take(length).collect::<Vec<u8>>();
+        assert!(compress(&repeated(1_000)).is_none());
+        assert!(compress(&repeated(SAMPLED_VALUE_BYTES_MAX + 1)).is_some());
     }
 
     #[test]
