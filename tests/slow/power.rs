@@ -20,7 +20,7 @@ use rand_core::{RngCore, SeedableRng};
 use std::{fs, os::unix::process::ExitStatusExt, path::PathBuf};
 use supply::PowerSupply;
 use tokio::time::sleep;
-use undo::{CURRENT, Losses, close_notes, cut_power};
+use undo::{CURRENT, Losses, close_notes, create_notes, cut_power};
 
 /// A small memory budget, so that tables are written and cleaned continuously.
 const FLAGS: [&str; 3] = [WHOLE_LOG, "--snapshot-count=1000", SMALL_MEMORY];
@@ -45,10 +45,15 @@ async fn power_cuts_lose_no_acknowledged_write_of_encrypted_members() -> Result<
 
 #[test]
 fn a_cut_before_the_first_instruction_of_a_member_changes_nothing() -> Result<()> {
-    let (disk, undo) = (tempfile::tempdir()?, tempfile::tempdir()?);
-    fs::write(disk.path().join("file"), "synced")?;
-    assert_eq!(cut_power(disk.path(), undo.path(), &mut random()?)?, Losses::default());
-    assert_eq!(fs::read(disk.path().join("file"))?, b"synced");
+    let root = tempfile::tempdir()?;
+    let [disk, undo] = ["disk", "undo"].map(|name| root.path().join(name));
+    fs::create_dir(&disk)?;
+    create_notes(&undo)?;
+    fs::write(disk.join("file"), "synced")?;
+    for _ in 0..2 {
+        assert_eq!(cut_power(&disk, &undo, &mut random()?)?, Losses::default());
+        assert_eq!(fs::read(disk.join("file"))?, b"synced");
+    }
     Ok(())
 }
 
@@ -135,7 +140,8 @@ impl Rack {
             member.data_dir.push("data");
             member.set("--data-dir", &member.data_dir.display().to_string());
             let [disk, undo] = folders(member);
-            [&disk, &undo].into_iter().try_for_each(fs::create_dir)?;
+            fs::create_dir(&disk)?;
+            create_notes(&undo)?;
             member.environment = supply.environment(&disk, &undo);
         }
         // The values are large enough to be compressed, and to give the cleaner work.

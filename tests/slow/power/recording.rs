@@ -2,7 +2,7 @@
 
 use super::{
     supply::PowerSupply,
-    undo::{NOTES, close_notes},
+    undo::{NOTES, close_notes, create_notes},
     workload::{FIRST_REVISION, Workload},
 };
 use harness::{files, fixture::SMALL_MEMORY, prelude::*};
@@ -95,8 +95,8 @@ impl Recording {
 
     /// Puts a member without data on the simulated disk.
     fn attach(&self, member: &mut Member, supply: &PowerSupply) -> Result<()> {
-        [&self.disk, &self.undo].into_iter().try_for_each(fs::create_dir)?;
-        fs::write(self.undo.join(NOTES), "")?;
+        fs::create_dir(&self.disk)?;
+        create_notes(&self.undo)?;
         member.set("--data-dir", &self.disk.join(DATA).display().to_string());
         member.environment = supply.environment(&self.disk, &self.undo);
         if let Some(keys) = member.option("--encryption-key-file") {

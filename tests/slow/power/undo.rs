@@ -366,6 +366,15 @@ impl Content {
     }
 }
 
+/// Creates the folder `undo` with empty notes, because a process may be killed before it loads `unsynced.c`.
+///
+/// # Errors
+/// Errors of the file system.
+pub fn create_notes(undo: &Path) -> io::Result<()> {
+    fs::create_dir(undo)?;
+    fs::write(undo.join(NOTES), "")
+}
+
 /// Removes an incomplete note at the end, so that the next process on the same disk can continue the file.
 /// Returns `false` if that process must start a new file, because a directory was removed and its inode
 /// number may be reused.
@@ -385,23 +394,19 @@ pub fn close_notes(undo: &Path) -> io::Result<bool> {
     }))
 }
 
-/// Cuts the power of a disk after its process has ended. Afterwards `undo` is empty and all remaining data on
-/// the disk is durable.
+/// Cuts the power of a disk after its process has ended. Afterwards the notes are empty and all remaining data
+/// on the disk is durable.
 ///
 /// # Errors
 /// Errors of the file system.
 pub fn cut_power(disk: &Path, undo: &Path, random: &mut impl RngCore) -> io::Result<Losses> {
-    // A process that is killed before `unsynced.c` is loaded has changed nothing.
-    if fs::read_dir(undo)?.next().is_none() {
-        return Ok(Losses::default());
-    }
     let (bytes, after) = (fs::read(undo.join(NOTES))?, disk.with_extension("after"));
     let link: PlaceFile = |source, target| fs::hard_link(source, target);
     let losses = build_remains(Tree::of(disk, undo)?, &read_notes(&bytes), &after, link, random)?;
     fs::remove_dir_all(disk)?;
     fs::rename(&after, disk)?;
     fs::remove_dir_all(undo)?;
-    fs::create_dir(undo)?;
+    create_notes(undo)?;
     Ok(losses)
 }
 
