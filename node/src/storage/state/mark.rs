@@ -52,12 +52,8 @@ impl MarkFile {
     pub fn open(store: &Path) -> io::Result<Self> {
         let path = store.join(NAME);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path)?;
-        if file.metadata()?.len() < SLOTS * SLOT_BYTES {
-            file.set_len(SLOTS * SLOT_BYTES)?;
-            file.sync_all()?;
-            durable::sync_directory(store)?;
-        }
-        let bytes = fs::read(&path)?;
+        let mut bytes = fs::read(&path)?;
+        bytes.resize((SLOTS * SLOT_BYTES) as usize, 0);
         let mut mark = Mark::default();
         for slot in bytes.chunks(SLOT_BYTES as usize) {
             match codec::decode::<Mark>(VERSION, slot, slot.len()) {
@@ -67,6 +63,12 @@ impl MarkFile {
                 }
                 _ => {}
             }
+        }
+        // No later mark would replace damage behind the slots.
+        if file.metadata()?.len() != SLOTS * SLOT_BYTES {
+            file.set_len(SLOTS * SLOT_BYTES)?;
+            file.sync_all()?;
+            durable::sync_directory(store)?;
         }
         Ok(Self { file, mark })
     }
@@ -116,6 +118,16 @@ mod tests {
         codec::encode(VERSION, &MARK, &mut bytes);
         let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(text, "0c0000003b601783020103f0a204840700040506");
+    }
+
+    #[test]
+    fn two_new_marks_repair_a_file_that_was_replaced_by_a_longer_one() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join(NAME), vec![0xff; 5 * SLOT_BYTES as usize]).unwrap();
+        assert!(is_damaged(directory.path()).unwrap());
+        let mut marks = MarkFile::open(directory.path()).unwrap();
+        marks.set(MARK).and_then(|()| marks.set(MARK)).unwrap();
+        assert!(!is_damaged(directory.path()).unwrap());
     }
 
     #[test]
