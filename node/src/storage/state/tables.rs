@@ -24,6 +24,34 @@ const KEYSPACES: &str = "keyspaces";
 /// Size of a read.
 const BUFFER_BYTES: usize = 256 << 10;
 
+/// A table with the checksum that it must have.
+pub(super) type Unchecked = (PathBuf, u128);
+
+/// A problem with the content or the existence of a file.
+#[derive(Debug, thiserror::Error)]
+enum Damage {
+    #[error("{} is missing", .0.display())]
+    Missing(PathBuf),
+    #[error("{} is damaged", .0.display())]
+    Malformed(PathBuf),
+    #[error("{} is damaged (checksum mismatch)", .0.display())]
+    Changed(PathBuf),
+    /// The checksum is right, so a program wrote the file like this.
+    #[error("{} has an unknown format; use the version of Quorate that wrote it", .0.display())]
+    UnknownFormat(PathBuf),
+}
+
+impl Damage {
+    /// A missing file is no error, because fjall notices it itself, or has deleted it since the start.
+    fn refuse(self) -> Result<(), StateError> {
+        match self {
+            Self::Missing(_) => Ok(()),
+            Self::Malformed(_) | Self::Changed(_) => Err(StateError::Lost(self.to_string())),
+            Self::UnknownFormat(_) => Err(StateError::Failed(self.to_string())),
+        }
+    }
+}
+
 /// Returns the damaged or missing files of a state store. Calls `progress` with the bytes of each read.
 ///
 /// # Errors
@@ -31,30 +59,29 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub fn check(store: &Path, progress: &dyn Fn(usize)) -> io::Result<Vec<String>> {
     let mut damaged = Vec::new();
     for (keyspace, current) in keyspaces(store)? {
-        damaged.extend(check_keyspace(&keyspace, &current, progress)?);
+        match tables_of(&keyspace, &current, progress)? {
+            Ok(tables) => {
+                for (table, checksum) in tables {
+                    damaged.extend(damage_of(&table, checksum, progress)?);
+                }
+            }
+            Err(damage) => damaged.push(damage),
+        }
     }
-    Ok(damaged)
+    Ok(damaged.iter().map(Damage::to_string).collect())
 }
-
-/// A table with the checksum that it must have.
-pub(super) type Unchecked = (PathBuf, u128);
 
 /// Returns an error for a list or a table that was changed. fjall reads lists without a check, and then panics
 /// or hides rows. It also accepts any well-formed table under the right name, such as that of another member.
-/// Missing files are not reported, because fjall notices them itself.
 ///
 /// The tables of a keyspace of values are returned instead if they have more than `checked_bytes`. Until
 /// [`check_later`] has read them, the comparison of each row with the index keeps wrong data from clients.
 pub(super) fn check_at_start(store: &Path, checked_bytes: u64) -> Result<Vec<Unchecked>, StateError> {
     let mut unchecked = Vec::new();
     for (keyspace, current) in keyspaces(store).map_err(failed("read the keyspaces of", store))? {
-        let (list, checksum) = current_list(&keyspace, &current).map_err(StateError::Lost)?;
-        require_unchanged(&list, checksum)?;
-        if !list.try_exists().map_err(failed("read", &list))? {
-            continue;
-        }
-        let unreadable = || StateError::Failed(format!("cannot read the list of tables {}", list.display()));
-        let tables = read_list(&list).ok_or_else(unreadable)?;
+        let tables = tables_of(&keyspace, &current, &|_| {})
+            .map_err(failed("read the list of tables in", &keyspace))?
+            .or_else(|damage| damage.refuse().map(|()| Vec::new()))?;
         let bytes: u64 = tables.iter().flat_map(|(table, _)| table.metadata()).map(|file| file.len()).sum();
         let may_wait =
             bytes > checked_bytes && VALUE_KEYSPACES.iter().any(|id| keyspace.ends_with(id.to_string()));
@@ -89,14 +116,7 @@ pub(super) fn check_later(tables: Vec<Unchecked>, stop: &Stop) -> Result<(), Sta
 
 /// A missing file counts as unchanged.
 fn require_unchanged(path: &Path, checksum: u128) -> Result<(), StateError> {
-    match checksum_of(path, &|_| {}).map_err(failed("read", path))? {
-        Some(found) if found != checksum => Err(StateError::Lost(mismatch(path))),
-        _ => Ok(()),
-    }
-}
-
-fn mismatch(path: &Path) -> String {
-    format!("{} is damaged (checksum mismatch)", path.display())
+    damage_of(path, checksum, &|_| {}).map_err(failed("read", path))?.map_or(Ok(()), Damage::refuse)
 }
 
 /// The directories of all keyspaces, each with the content of its file `current`.
@@ -117,50 +137,40 @@ fn keyspaces(store: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
     Ok(found)
 }
 
-/// The list that the file `current` names, with its checksum, or a description of the damage.
-fn current_list(keyspace: &Path, mut current: &[u8]) -> Result<(PathBuf, u128), String> {
-    match (number::<8>(&mut current), number::<16>(&mut current), current) {
-        (Some(list), Some(checksum), [0]) => Ok((keyspace.join(format!("v{list}")), checksum)),
-        _ => Err(format!("{} is damaged", keyspace.join("current").display())),
-    }
+/// The list that the file `current` names, with its checksum.
+fn current_list(keyspace: &Path, mut current: &[u8]) -> Option<(PathBuf, u128)> {
+    let (list, checksum) = (number::<8>(&mut current)?, number::<16>(&mut current)?);
+    (current == [0]).then(|| (keyspace.join(format!("v{list}")), checksum))
 }
 
 fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-fn check_keyspace(keyspace: &Path, current: &[u8], progress: &dyn Fn(usize)) -> io::Result<Vec<String>> {
-    let (list, checksum) = match current_list(keyspace, current) {
-        Ok(found) => found,
-        Err(damage) => return Ok(vec![damage]),
+/// The tables of a keyspace, if the file `current` and its list are intact.
+fn tables_of(
+    keyspace: &Path,
+    current: &[u8],
+    progress: &dyn Fn(usize),
+) -> io::Result<Result<Vec<Unchecked>, Damage>> {
+    let Some((list, checksum)) = current_list(keyspace, current) else {
+        return Ok(Err(Damage::Malformed(keyspace.join("current"))));
     };
     if let Some(damage) = damage_of(&list, checksum, progress)? {
-        return Ok(vec![damage]);
+        return Ok(Err(damage));
     }
-    let Some(tables) = read_list(&list) else {
-        return Ok(vec![format!("{} has an unknown format", list.display())]);
-    };
-    tables.iter().filter_map(|(table, checksum)| damage_of(table, *checksum, progress).transpose()).collect()
+    Ok(parse_list(keyspace, &fs::read(&list)?).ok_or(Damage::UnknownFormat(list)))
 }
 
-/// A description if the file is missing or was changed.
-fn damage_of(path: &Path, checksum: u128, progress: &dyn Fn(usize)) -> io::Result<Option<String>> {
-    Ok(match checksum_of(path, progress)? {
-        None => Some(format!("{} is missing", path.display())),
-        Some(found) => (found != checksum).then(|| mismatch(path)),
-    })
-}
-
-/// `None` if the file is missing.
-fn checksum_of(path: &Path, progress: &dyn Fn(usize)) -> io::Result<Option<u128>> {
+fn damage_of(path: &Path, checksum: u128, progress: &dyn Fn(usize)) -> io::Result<Option<Damage>> {
     let mut file = match File::open(path) {
-        Err(error) if is_absent(&error) => return Ok(None),
+        Err(error) if is_absent(&error) => return Ok(Some(Damage::Missing(path.into()))),
         opened => opened?,
     };
     let (mut hash, mut buffer) = (Xxh3::new(), vec![0; BUFFER_BYTES]);
     loop {
         match file.read(&mut buffer)? {
-            0 => return Ok(Some(hash.digest128())),
+            0 => return Ok((hash.digest128() != checksum).then(|| Damage::Changed(path.into()))),
             count => {
                 hash.update(&buffer[..count]);
                 progress(count);
@@ -170,10 +180,9 @@ fn checksum_of(path: &Path, progress: &dyn Fn(usize)) -> io::Result<Option<u128>
 }
 
 /// The tables of a list with their checksums.
-fn read_list(path: &Path) -> Option<Vec<Unchecked>> {
-    let archive = sfa::Reader::new(path).ok()?;
+fn parse_list(keyspace: &Path, content: &[u8]) -> Option<Vec<Unchecked>> {
+    let archive = sfa::Reader::from_reader(&mut io::Cursor::new(content)).ok()?;
     let section = archive.toc().section(b"tables")?;
-    let content = fs::read(path).ok()?;
     let start = usize::try_from(section.pos()).ok()?;
     let mut fields = content.get(start..start.checked_add(usize::try_from(section.len()).ok()?)?)?;
     let mut tables = Vec::new();
@@ -186,7 +195,7 @@ fn read_list(path: &Path) -> Option<Vec<Unchecked>> {
                 if kind != 0 {
                     return None;
                 }
-                tables.push((path.with_file_name("tables").join(table.to_string()), checksum));
+                tables.push((keyspace.join("tables").join(table.to_string()), checksum));
             }
         }
     }
@@ -249,6 +258,20 @@ mod tests {
             fs::write(&current, &intact[..length]).unwrap();
             assert_lost(root.path(), &current);
         }
+    }
+
+    #[test]
+    fn an_intact_list_of_unknown_format_is_refused_and_not_repaired() {
+        let (root, keyspace) = create();
+        let mut current = fs::read(keyspace.join("current")).unwrap();
+        let ((list, _), content) = (current_list(&keyspace, &current).unwrap(), b"a later format");
+        current[8..24].copy_from_slice(&xxhash_rust::xxh3::xxh3_128(content).to_le_bytes());
+        fs::write(&list, content).unwrap();
+        fs::write(keyspace.join("current"), current).unwrap();
+        let expected = Damage::UnknownFormat(list).to_string();
+        let opened = StateStore::open(root.path(), MemoryBudget::default(), None);
+        assert!(matches!(&opened, Err(StateError::Failed(error)) if *error == expected), "{opened:?}");
+        assert_eq!(check(root.path(), &|_| {}).unwrap(), [expected]);
     }
 
     #[test]
