@@ -86,7 +86,7 @@ impl Limits {
 
     /// Whether long work uses less than half of its turns, and none of it waits because of pacing.
     pub fn has_idle_turns(&self) -> bool {
-        self.accounts[Pool::Turns as usize].held.load(Relaxed) < self.processors
+        self.accounts[Pool::Turns as usize].held.load(Relaxed) < self.capacity(Pool::Turns) / 2
             && Arc::strong_count(&self.pace.gates[0]) == 1
     }
 
