@@ -90,6 +90,12 @@ pub(crate) const UNPACED_SLICES: u64 = 16;
 pub(crate) const LARGE_WRITE_BYTES: usize = 128 << 10;
 /// Writes that are proposed at once. The leader accepts a few more.
 pub(crate) const PROPOSALS_MAX: usize = 4_096;
+
+/// The slices of a read that are bulk work. `reply_bytes` is 0 if the size of the reply is unknown.
+pub(crate) const fn paced_slices(reply_bytes: u64) -> std::ops::Range<u64> {
+    let first = if reply_bytes > UNPACED_SLICES * SLICE_BYTES { 0 } else { UNPACED_SLICES };
+    first..u64::MAX
+}
 /// Peak memory of a response that is built as a whole, as a multiple of its data.
 const COPIES: u64 = 4;
 /// A response that needs more memory counts as a result that cannot be sliced.

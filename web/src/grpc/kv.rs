@@ -15,12 +15,12 @@ use crate::{
     },
     record::Record,
     runtime::now,
-    service::{Call, INLINE_BYTES, SLICE_BYTES, Service, UNPACED_SLICES, WHOLE_RESPONSE_BYTES},
+    service::{Call, INLINE_BYTES, SLICE_BYTES, Service, WHOLE_RESPONSE_BYTES, paced_slices},
 };
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use prost::Message as _;
 use quorate_core::{
-    command::{Compact, Op, OpReply, Range, RequestError, Txn},
+    command::{Compact, Op, OpReply, Range, RequestError, SortTarget, Txn},
     kv::mvcc::Meter,
     machine::View,
     types::Revision,
@@ -31,6 +31,8 @@ use tonic::Status;
 
 /// A chunk of a `RangeStream` ends at the latest with the key-value that reaches this size.
 const CHUNK_BYTES: u64 = 128 << 10;
+/// The size of a long reply is estimated from this many keys.
+const SAMPLED_KEYS: i64 = 64;
 
 impl<B: Backend> Service<B> {
     pub(crate) async fn range(&self, request: pb::RangeRequest, call: &Call) -> Result<OpReply, ApiError> {
@@ -70,13 +72,32 @@ impl<B: Backend> Service<B> {
         }
         let (sort_bytes, meter) =
             (view.sort_bytes(&op), Meter::new(SLICE_BYTES, reply_bytes.min(UNCOUNTED_BYTES as u64)));
-        self.read_in_turns(sort_bytes as usize, call, async move { view.read(&op, meter).await }.boxed())
-            .await
+        // Many lists that begin together would otherwise take all processors to add up their sizes.
+        let reply_bytes = Self::estimate_reply_bytes(&view, &op).unwrap_or(0);
+        let read = async move { view.read(&op, meter).await }.boxed();
+        self.read_in_turns(sort_bytes as usize, reply_bytes, call, read).await
+    }
+
+    /// Estimates the reply to a range from its first keys, without reading a value. `None` for a txn or a filter.
+    fn estimate_reply_bytes(view: &View<B::Reader>, op: &Op) -> Option<u64> {
+        let range = match op {
+            Op::Range(range) if !range.is_filtered() => range,
+            _ => return None,
+        };
+        let sample = Op::Range(Range { limit: SAMPLED_KEYS, sort_target: SortTarget::Key, ..range.clone() });
+        let Ok(OpReply::Range(sample)) = view.read(&sample, Meter::new(INLINE_BYTES, 0)).now_or_never()?
+        else {
+            return None;
+        };
+        let keys = if range.limit > 0 { sample.count.min(range.limit) } else { sample.count };
+        let mean_bytes = sample.unread?.bytes() / sample.count.clamp(1, SAMPLED_KEYS).unsigned_abs();
+        Some(mean_bytes.saturating_mul(keys.unsigned_abs()))
     }
 
     async fn read_in_turns(
         &self,
         sort_bytes: usize,
+        reply_bytes: u64,
         call: &Call,
         read: BoxFuture<'static, Result<OpReply, RequestError>>,
     ) -> Result<OpReply, ApiError> {
@@ -86,7 +107,7 @@ impl<B: Backend> Service<B> {
             let _sorting = sorting.wait_for(sort_bytes).await;
             read.await
         };
-        Ok(Box::pin(call.in_turns(&self.server, UNPACED_SLICES..u64::MAX, work.boxed())).await??)
+        Ok(Box::pin(call.in_turns(&self.server, paced_slices(reply_bytes), work.boxed())).await??)
     }
 
     /// The gRPC response with a reply.
@@ -174,8 +195,13 @@ impl<B: Backend> Service<B> {
             reply.deferred().iter().filter_map(|range| Some(range.unread.as_ref()?.sort_bytes())).max();
         let Some(sort_bytes) = sort_bytes else { return Ok(reply) };
         let (view, meter) = (self.backend.current(), Meter::new(SLICE_BYTES, UNCOUNTED_BYTES as u64));
-        self.read_in_turns(sort_bytes as usize, call, async move { view.resume(reply, meter).await }.boxed())
-            .await
+        self.read_in_turns(
+            sort_bytes as usize,
+            0,
+            call,
+            async move { view.resume(reply, meter).await }.boxed(),
+        )
+        .await
     }
 
     pub(crate) async fn compact(

@@ -8,7 +8,7 @@ use crate::{
     backend::{Backend, Consistency},
     grpc::convert,
     proto::etcdserverpb::{self as pb, alarm_request::AlarmAction, downgrade_request::DowngradeAction},
-    service::{Call, SLICE_BYTES, Service, UNPACED_SLICES, header},
+    service::{Call, SLICE_BYTES, Service, header, paced_slices},
 };
 use quorate_core::{
     command::{Alarm, AlarmChange, RequestError},
@@ -109,7 +109,7 @@ impl<B: Backend> Service<B> {
         let current = view.revision();
         let (begun, meter) = (Instant::now(), Meter::new(SLICE_BYTES, 0));
         let work = async move { view.hash_kv_in_slices(Revision(request.revision), meter).await };
-        let hash = call.in_turns(&self.server, UNPACED_SLICES..u64::MAX, Box::pin(work)).await??;
+        let hash = call.in_turns(&self.server, paced_slices(0), Box::pin(work)).await??;
         self.server.metrics().durations.hashes_by_revision.observe(begun.elapsed().as_secs_f64());
         Ok(pb::HashKvResponse {
             header: self.header(current),

@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-async fn send(local: &Local, server: &ServerContext, request: TestRequest) -> String {
+pub async fn send(local: &Local, server: &ServerContext, request: TestRequest) -> String {
     let app = test::init_service(App::new().configure(configure_http(local.clone(), server))).await;
     String::from_utf8(test::call_and_read_body(&app, request.to_request()).await.to_vec()).unwrap()
 }

@@ -14,7 +14,7 @@ use crate::{
     },
     proto::{etcdserverpb::ResponseHeader, mvccpb::KeyValue},
     runtime::now,
-    service::{Call, INLINE_BYTES, SLICE_BYTES, Service, UNPACED_SLICES},
+    service::{Call, INLINE_BYTES, SLICE_BYTES, Service, paced_slices},
 };
 use bytes::Bytes;
 use futures::{
@@ -224,11 +224,10 @@ impl Slices {
             self.read_bytes += slice.len() as u64;
             Ok::<_, RequestError>((slice, reserved, self))
         });
-        let unpaced_slices = if whole_bytes > UNPACED_SLICES * SLICE_BYTES { 0 } else { UNPACED_SLICES };
         let (slice, reserved, mut rest) =
             match (whole_bytes <= INLINE_BYTES).then(|| (&mut work).now_or_never()) {
                 Some(Some(done)) => done?,
-                _ => call.in_turns(&service.server, unpaced_slices..u64::MAX, work).await??,
+                _ => call.in_turns(&service.server, paced_slices(whole_bytes), work).await??,
             };
         rest.was_slow = now() - slice_begun >= SLOW_SLICE;
         let permit = limits.permit(reserved);
