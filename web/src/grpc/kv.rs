@@ -73,9 +73,9 @@ impl<B: Backend> Service<B> {
         let (sort_bytes, meter) =
             (view.sort_bytes(&op), Meter::new(SLICE_BYTES, reply_bytes.min(UNCOUNTED_BYTES as u64)));
         // Many lists that begin together would otherwise take all processors to add up their sizes.
-        let reply_bytes = Self::estimate_reply_bytes(&view, &op).unwrap_or(0);
+        let estimated_bytes = Self::estimate_reply_bytes(&view, &op).unwrap_or(0);
         let read = async move { view.read(&op, meter).await }.boxed();
-        self.read_in_turns(sort_bytes as usize, reply_bytes, call, read).await
+        self.read_in_turns(sort_bytes as usize, estimated_bytes, call, read).await
     }
 
     /// Estimates the reply to a range from its first keys, without reading a value. `None` for a txn or a filter.
