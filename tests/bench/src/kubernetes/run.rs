@@ -283,7 +283,8 @@ impl Run<'_> {
         if matches!(self.plan.pace, Pace::Clients(..)) {
             return Ok(None);
         }
-        sleep_until((start + self.plan.duration / 2).into()).await;
+        // If a compaction is due in the middle, the list begins before it, which leaves it the least time.
+        sleep_until((start + (self.plan.duration / 2).saturating_sub(self.plan.period / 100)).into()).await;
         let begun = Instant::now();
         let result = objects::list(&self.cluster.address, &self.plan.kinds[0]).await;
         let time = result.is_ok().then(|| begun.elapsed());
