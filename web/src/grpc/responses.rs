@@ -25,7 +25,7 @@ use tonic::Status;
 
 /// Maximum size of a message, as in etcd.
 pub(crate) const RESPONSE_BYTES_MAX: u64 = i32::MAX as u64;
-/// Maximum size of a frame. The transport asks for the next frame once the client has room for it.
+/// Messages are cut into frames of this size. The transport asks for the next once the client has room for it.
 const FRAME_BYTES: usize = 64 << 10;
 /// Waiting messages of a stream are joined into one buffer until it has this size.
 const BATCH_BYTES: usize = 32 << 10;
@@ -86,7 +86,7 @@ impl Responses {
         Ok(Self { permit: permit(bytes.len()), first: bytes.into(), ..Self::default() })
     }
 
-    /// One message of `message_bytes`, in pieces that hold their own permits.
+    /// One message of `message_bytes`, in pieces that hold their own permits. Each is one frame.
     pub fn in_pieces(
         message_bytes: u64,
         pieces: BoxStream<'static, Result<Bytes, Status>>,
@@ -175,7 +175,7 @@ impl Responses {
             match &mut self.rest {
                 Source::Nothing | Source::Failed(_) => return Poll::Ready(None),
                 Source::Pieces(pieces) => match ready!(pieces.poll_next_unpin(context)) {
-                    Some(Ok(piece)) => self.first = piece,
+                    Some(Ok(piece)) => return Poll::Ready(Some(piece)),
                     end => self.rest = Source::after(end),
                 },
                 Source::Messages(next) => {

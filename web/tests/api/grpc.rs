@@ -169,7 +169,7 @@ async fn compacted_and_future_revisions_have_different_errors() {
 }
 
 /// Writes values that make several chunks, each of which is too large for the server to encode the next one
-/// in advance.
+/// in advance. With the large chunks of a busy machine, that takes 700 values.
 async fn fill(local: &Local, count: usize) {
     let mut kv = kv(local);
     for key in 0..count {
@@ -185,8 +185,8 @@ async fn collect(local: &Local, request: pb::RangeRequest) -> Vec<pb::RangeRespo
 #[tokio::test]
 async fn range_stream_chunks_add_up_to_the_range() {
     let local = Local::new();
-    fill(&local, 100).await;
-    for limit in [0, 1, 10, 37, 99, 100, 101] {
+    fill(&local, 700).await;
+    for limit in [0, 1, 10, 37, 699, 700, 701] {
         let request = pb::RangeRequest { limit, ..prefix_range() };
         let whole = kv(&local).range(request.clone()).await.expect("range").into_inner();
         let chunks = collect(&local, request).await;
@@ -200,7 +200,7 @@ async fn range_stream_chunks_add_up_to_the_range() {
     }
     assert!(collect(&local, prefix_range()).await.len() > 2, "was to make several chunks");
     let counted = collect(&local, pb::RangeRequest { count_only: true, ..prefix_range() }).await;
-    assert_eq!((counted.len(), counted[0].count, counted[0].kvs.len()), (1, 100, 0));
+    assert_eq!((counted.len(), counted[0].count, counted[0].kvs.len()), (1, 700, 0));
     let nothing = collect(&local, pb::RangeRequest { key: "none".into(), ..Default::default() }).await;
     assert_eq!((nothing.len(), nothing[0].count), (1, 0));
     assert!(nothing[0].header.is_some());
@@ -209,11 +209,11 @@ async fn range_stream_chunks_add_up_to_the_range() {
 #[tokio::test]
 async fn compaction_ends_a_range_stream_at_an_older_revision() {
     let local = Local::new();
-    fill(&local, 100).await;
+    fill(&local, 700).await;
     let mut chunks = kv(&local).range_stream(prefix_range()).await.expect("served").into_inner();
     chunks.next().await.expect("a chunk").expect("served");
     kv(&local).put(put("key-9999", "late")).await.expect("put");
-    kv(&local).compact(pb::CompactionRequest { revision: 102, physical: false }).await.expect("compacted");
+    kv(&local).compact(pb::CompactionRequest { revision: 702, physical: false }).await.expect("compacted");
     let rest: Vec<_> = chunks.collect().await;
     let error = rest.last().expect("an end").as_ref().expect_err("compacted");
     assert_eq!(
@@ -228,7 +228,7 @@ async fn compaction_ends_a_range_stream_at_an_older_revision() {
     while let Some(chunk) = chunks.next().await {
         keys += chunk.expect("served").range_response.expect("set").kvs.len();
     }
-    assert_eq!(keys, 101, "the write made meanwhile is not seen");
+    assert_eq!(keys, 701, "the write made meanwhile is not seen");
 }
 
 #[tokio::test]

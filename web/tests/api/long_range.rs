@@ -3,8 +3,11 @@
 use crate::transport::{Routes, grpc_routes};
 use crate::{local::Local, records::send};
 use actix_web::test::TestRequest;
-use futures::FutureExt as _;
+use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _};
+use http_body_util::{BodyExt as _, Full};
 use prometheus_client::registry::Registry;
+use prost::Message as _;
 use quorate_web::{
     Options, Runtime, ServerContext,
     proto::etcdserverpb::{
@@ -16,6 +19,8 @@ use std::{
     cell::Cell,
     time::{Duration, Instant},
 };
+use tonic::body::Body;
+use tower::Service as _;
 
 /// A member with one value of 1 MiB and many small ones.
 async fn filled() -> KvClient<Routes> {
@@ -114,6 +119,40 @@ async fn a_busy_member_sends_a_range_in_fewer_slices() {
     let ((quiet, quiet_tasks), (busy, busy_tasks)) = (range(0).await, range(10).await);
     assert!(busy == quiet, "the responses differ");
     assert!(busy_tasks * 2 < quiet_tasks, "{busy_tasks} tasks, and {quiet_tasks} on a quiet member");
+}
+
+#[tokio::test]
+async fn a_busy_member_gives_the_transport_fewer_frames_and_chunks() {
+    thread_local! {
+        static NOW: Cell<Instant> = Cell::new(Instant::now());
+        static TICK: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    }
+    let runtime = Runtime {
+        now: || NOW.replace(NOW.get() + TICK.get()),
+        spawn: |task| drop(tokio::spawn(task)),
+        sleep: |_| Box::pin(std::future::pending()),
+    };
+    runtime.replace_tokio();
+    let mut routes = grpc_routes(Local::new(), &ServerContext::new(Options::default(), Registry::default()));
+    let mut kv = KvClient::new(routes.clone());
+    for number in 0..150 {
+        let (key, value) = (format!("key-{number}").into(), vec![number; 10_000].into());
+        kv.put(PutRequest { key, value, ..PutRequest::default() }).await.expect("put");
+    }
+    let mut read = async |tick_ms| {
+        TICK.set(Duration::from_millis(tick_ms));
+        let message = Bytes::from([vec![0; 4], all().encode_length_delimited_to_vec()].concat());
+        let request =
+            http::Request::post("/etcdserverpb.KV/Range").header("content-type", "application/grpc");
+        let Ok(response) = routes.call(request.body(Body::new(Full::new(message))).expect("valid")).await;
+        let frames: Vec<_> = response.into_data_stream().map(|frame| frame.expect("data")).collect().await;
+        (frames, kv.range_stream(all()).await.expect("served").into_inner().count().await)
+    };
+    let ((quiet, quiet_chunks), (busy, busy_chunks)) = (read(0).await, read(10).await);
+    assert!(busy.concat() == quiet.concat(), "the responses differ");
+    assert!(quiet.len() > 20 && quiet_chunks > 10, "{} frames, {quiet_chunks} chunks", quiet.len());
+    // The first frame is the length of the message.
+    assert_eq!((busy.len(), busy_chunks), (2, 2));
 }
 
 #[tokio::test]

@@ -39,9 +39,9 @@ use std::{
 const SLICE_PART: usize = 64;
 const SLICE_BYTES_MIN: usize = 32 << 10;
 /// On a busy machine, a slice waits for threads much longer than it works. With slices of the usual size, a list in
-/// pages could last until its revision is compacted. So a larger slice follows one that took this long.
+/// pages could last until its revision is compacted. So a slice is larger if the step before it took this long.
 pub(crate) const SLOW_SLICE: Duration = Duration::from_millis(10);
-pub(crate) const LARGE_SLICE_BYTES: u64 = 8 * SLICE_BYTES;
+pub(crate) const LARGE_SLICE_FACTOR: usize = 8;
 /// The JSON of a key-value that no store has. It marks the place of unread ones.
 const PLACEHOLDER: &str = r#"{"version":"-1"}"#;
 
@@ -56,12 +56,14 @@ pub(crate) struct Slices {
     /// The time of the first slice, and the bytes of all slices so far.
     begun: Option<Instant>,
     read_bytes: u64,
-    /// Whether the last slice took [`SLOW_SLICE`].
+    /// Whether the last slice took [`SLOW_SLICE`], or the call before its first slice.
     was_slow: bool,
     /// Memory for the order of the first part.
     sorting: Option<Reservation>,
     /// Whether the transport must get the response in one piece.
     is_whole: bool,
+    /// Whether the transport sends a piece without a copy of it, as gRPC does.
+    is_shared: bool,
 }
 
 /// Appends up to about so many bytes of a response to a slice. Returns whether they were the last ones.
@@ -88,7 +90,7 @@ impl Slices {
 
     /// A protobuf message is the concatenation of its fields, in any order.
     pub fn protobuf(header: Option<ResponseHeader>, mut reply: OpReply) -> Self {
-        let mut slices = Self::default();
+        let mut slices = Self { is_shared: true, ..Self::default() };
         let (unread, field) = match &mut reply {
             OpReply::Range(reply) => (reply.unread.take(), 2),
             OpReply::Put(reply) => (reply.unread.take(), 2),
@@ -155,31 +157,36 @@ impl Slices {
         self.parts.push_back(part);
     }
 
-    /// The response in pieces for the transport.
+    /// The response in pieces for the transport. If possible, a large slice is one piece: the transport takes
+    /// only a few pieces at once, and the next ones wait for all other tasks of the worker.
     pub fn frames<B: Backend>(
         self,
         service: &Service<B>,
         call: &Call,
     ) -> BoxStream<'static, Result<Bytes, ApiError>> {
-        let piece_bytes = if self.is_whole { usize::MAX } else { PIECE_BYTES };
-        let pieces = move |WithPermit { response, permit }| {
+        let Self { is_whole, is_shared, largest_bytes, .. } = self;
+        let pieces = move |WithPermit::<Bytes> { response, permit }| {
+            let is_large = response.len() as u64 > SLICE_BYTES + largest_bytes;
+            let piece_bytes = if is_whole || is_large && is_shared { usize::MAX } else { PIECE_BYTES };
             let mut slice = ResponseBody::new(response, permit);
             stream::iter(std::iter::from_fn(move || slice.next_piece(piece_bytes).map(Ok)))
         };
-        self.stream(service, call, LARGE_SLICE_BYTES).map_ok(pieces).try_flatten().boxed()
+        self.stream(service, call, SLICE_BYTES).map_ok(pieces).try_flatten().boxed()
     }
 
-    /// Each slice ends after the key-value that reaches `bytes_max`, or earlier.
+    /// Each slice ends after the key-value that reaches `usual_bytes`, or earlier. On a busy machine, that size is
+    /// multiplied by [`LARGE_SLICE_FACTOR`].
     pub fn stream<B: Backend>(
-        self,
+        mut self,
         service: &Service<B>,
         call: &Call,
-        bytes_max: u64,
+        usual_bytes: u64,
     ) -> BoxStream<'static, Result<WithPermit<Bytes>, ApiError>> {
+        self.was_slow = now() - call.begun >= SLOW_SLICE;
         let (service, call) = (service.clone(), call.clone());
         let next = move |rest: Self| {
             let next = (!rest.parts.is_empty())
-                .then(|| spawned(rest.next(service.clone(), call.clone(), bytes_max as usize).boxed()));
+                .then(|| spawned(rest.next(service.clone(), call.clone(), usual_bytes as usize).boxed()));
             futures::future::OptionFuture::from(next).map(Option::transpose)
         };
         stream::try_unfold(self, next).boxed()
@@ -189,7 +196,7 @@ impl Slices {
         mut self,
         service: Service<B>,
         mut call: Call,
-        bytes_max: usize,
+        usual_bytes: usize,
     ) -> Result<(WithPermit<Bytes>, Self), ApiError> {
         let (limits, connection) = (service.server.limits(), call.connection.as_ref());
         if let Some(bytes) = self.missing_sort_bytes() {
@@ -198,7 +205,7 @@ impl Slices {
         let room = limits.claim(Pool::Responses, connection).room();
         // Other long work must not wait longer for its turn.
         let is_large = self.was_slow && limits.has_idle_turns();
-        let bytes_max = if is_large { bytes_max } else { bytes_max.min(SLICE_BYTES as usize) };
+        let bytes_max = usual_bytes * if is_large { LARGE_SLICE_FACTOR } else { 1 };
         let (bytes, whole_bytes) = ((room / SLICE_PART).clamp(SLICE_BYTES_MIN, bytes_max), self.bytes);
         let bytes = bytes.min(limits.options.slice_bytes_max);
         let bytes = if self.is_whole { usize::MAX / 2 } else { bytes };
