@@ -29,7 +29,7 @@ use slices::Slices;
 use std::sync::Arc;
 use tonic::Status;
 
-/// The usual size of a chunk of a `RangeStream`. Large ones stay within the 1.5 MiB that etcd aims at.
+/// The usual size of a chunk of a `RangeStream`. The last value of a chunk may exceed it.
 const CHUNK_BYTES: u64 = 128 << 10;
 /// The size of a long reply is estimated from this many keys.
 const SAMPLED_KEYS: i64 = 64;
