@@ -3,6 +3,7 @@
 //! The file system also counts files that are deleted but still open, which `du` misses. Both figures include
 //! other programs that use the same disk.
 
+use crate::Session;
 use harness::prelude::*;
 use nix::sys::{
     stat::{major, minor},
@@ -10,9 +11,10 @@ use nix::sys::{
 };
 use std::{
     fs::{self, File},
-    os::unix::fs::MetadataExt as _,
+    os::unix::fs::{FileExt as _, MetadataExt as _},
     path::Path,
 };
+use tokio::time::sleep;
 
 /// The kernel counts in units of this size on every device.
 const SECTOR_BYTES: u64 = 512;
@@ -55,6 +57,38 @@ impl Disk {
         let sectors = counters.ok().and_then(|text| text.split_whitespace().nth(FIELD)?.parse::<u64>().ok());
         Ok(sectors.map(|sectors| sectors * SECTOR_BYTES))
     }
+}
+
+/// Waits until small syncs have been quick for `QUIET`, and warns after `LIMIT`. A smoke run does not wait.
+///
+/// A machine can pause for many seconds after the files of one server are deleted. Without this wait, these
+/// pauses would count against the next server.
+pub async fn wait_until_quiet(session: &Session<'_>) -> Result<()> {
+    const PAUSE: Duration = Duration::from_millis(50);
+    const QUIET: Duration = Duration::from_secs(10);
+    const LIMIT: Duration = Duration::from_secs(120);
+    if session.options.smoke {
+        return Ok(());
+    }
+    let file = tempfile::tempfile()?;
+    let start = Instant::now();
+    let mut quiet_since = start;
+    while quiet_since.elapsed() < QUIET {
+        if start.elapsed() > LIMIT {
+            session.progress.suspend(|| {
+                eprintln!("The disk still pauses after {LIMIT:?} without load. The next run may look slow.");
+            });
+            break;
+        }
+        sleep(PAUSE).await;
+        let before = Instant::now();
+        file.write_all_at(&[0], 0)?;
+        file.sync_data()?;
+        if before.elapsed() > PAUSE {
+            quiet_since = Instant::now();
+        }
+    }
+    Ok(())
 }
 
 /// Allocated blocks below a path, as `du` counts them. The member may delete files meanwhile.

@@ -115,6 +115,7 @@ pub async fn run(session: &mut Session<'_>) -> Result<()> {
                     Some(limited) => limited,
                     None => prepare(session, &session.contestants[at], event.store, sizes).await?,
                 };
+                crate::disk::wait_until_quiet(session).await?;
                 let pause = measure(&mut limited.cluster, event, sizes).await?;
                 // Otherwise the background work of one server could disturb the next.
                 limited.cluster.start_all().await?;

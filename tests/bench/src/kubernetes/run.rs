@@ -40,6 +40,7 @@ pub async fn measure(
 ) -> Result<Vec<Measure>> {
     let disk = Disk::open()?;
     ensure_room(&disk, contestant, size, plan)?;
+    crate::disk::wait_until_quiet(session).await?;
     let mut limited = super::start(session.options, contestant, size).await?;
     let cluster = &limited.cluster;
     let run = Run {
