@@ -71,22 +71,19 @@ pub async fn wait_until_quiet(session: &Session<'_>) -> Result<()> {
         return Ok(());
     }
     let file = tempfile::tempfile()?;
-    let start = Instant::now();
-    let mut quiet_since = start;
-    while quiet_since.elapsed() < QUIET {
-        if start.elapsed() > LIMIT {
-            session.progress.suspend(|| {
-                eprintln!("The disk still pauses after {LIMIT:?} without load. The next run may look slow.");
-            });
-            break;
+    let probe = async || {
+        let start = Instant::now();
+        while start.elapsed() < QUIET {
+            sleep(PAUSE).await;
+            let before = Instant::now();
+            file.write_all_at(&[0], 0)?;
+            file.sync_data()?;
+            ensure!(before.elapsed() <= PAUSE, "a small sync took {:.0?}", before.elapsed());
         }
-        sleep(PAUSE).await;
-        let before = Instant::now();
-        file.write_all_at(&[0], 0)?;
-        file.sync_data()?;
-        if before.elapsed() > PAUSE {
-            quiet_since = Instant::now();
-        }
+        Ok(true)
+    };
+    if let Err(error) = eventually_within(LIMIT, "the disk is quiet", probe).await {
+        session.progress.suspend(|| eprintln!("The next run may look slow: {error:#}"));
     }
     Ok(())
 }
