@@ -57,14 +57,22 @@ impl Membership {
     }
 
     /// The members to connect to: the current configuration and, as learners, members that were removed by a
-    /// change that may still be truncated.
+    /// change that may still be truncated. Addresses that such a change has replaced follow the new ones,
+    /// because its commit may need a member that has not moved yet.
     pub(super) fn reachable(&self) -> Configuration {
         let mut all = self.current().clone();
         for (_, before) in self.history.iter().rev().skip(1) {
             for member in before.members() {
                 if !all.contains(member) {
                     all.learners.insert(member);
-                    all.peer_urls.extend(before.peer_urls.get(&member).map(|urls| (member, urls.clone())));
+                }
+            }
+            for (member, urls) in &before.peer_urls {
+                let known = all.peer_urls.entry(*member).or_default();
+                for url in urls {
+                    if !known.contains(url) {
+                        known.push(url.clone());
+                    }
                 }
             }
         }
@@ -127,6 +135,19 @@ mod tests {
         assert!(membership.knows(MemberId(2)) && membership.reachable().members() == [1, 2].map(MemberId));
         membership.compact(LogIndex(5));
         assert!(!membership.knows(MemberId(2)) && membership.reachable() == voters(&[1]));
+    }
+
+    #[test]
+    fn old_address_is_known_until_its_update_is_final() {
+        let at = |urls: &[&str]| Configuration {
+            peer_urls: [(MemberId(1), urls.iter().map(|url| (*url).into()).collect())].into(),
+            ..voters(&[1])
+        };
+        let mut membership = Membership::new(LogIndex(0), at(&["old", "kept"]));
+        membership.append(LogIndex(5), at(&["kept", "new"]));
+        assert_eq!(membership.take_reachable(), Some(at(&["kept", "new", "old"])));
+        membership.compact(LogIndex(5));
+        assert_eq!(membership.take_reachable(), Some(at(&["kept", "new"])));
     }
 
     #[test]
