@@ -306,6 +306,7 @@ fn rare_situations_are_reached_and_raise_no_false_alarm() {
         Situation::LateMessageAtWipedMember,
         Situation::LeftBehindWithoutState,
         Situation::LossBeforeFirstWrite,
+        Situation::MoveAfterHealing,
         Situation::RemovedMemberKnowsNobody,
         Situation::SlowMeasuredWrite,
         Situation::SparedMemberHasNoState,

@@ -20,4 +20,6 @@ pub enum Situation {
     SlowMeasuredWrite,
     /// The only member that is to keep its state has already lost it in a power failure.
     SparedMemberHasNoState,
+    /// A new address is committed so late that its member may be down after all faults are healed.
+    MoveAfterHealing,
 }

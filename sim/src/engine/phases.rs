@@ -5,6 +5,7 @@ use crate::checks::effort::EffortChecks;
 use crate::checks::invariants::Checker;
 use crate::checks::liveness::{LivenessChecks, RUN_MIN, STEADY_TIMEOUTS, TIMEOUTS_MAX};
 use crate::checks::locks::LockChecks;
+use crate::checks::situations::Situation;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase};
 use crate::engine::simulation::Simulation;
@@ -18,9 +19,15 @@ const RETURN_CHECK_PAUSE: Nanos = SECOND;
 
 impl Simulation {
     pub fn on_phase(&mut self, phase: Phase) {
+        let timeout = self.world.parameters.election;
+        // A move stops its member, so the cluster gets as much time after it as after a fault.
+        let alive_at = self.operator.moves_end + TIMEOUTS_MAX * timeout;
+        if phase == Phase::Alive && self.world.now < alive_at {
+            self.world.fault_counters.reached(Situation::MoveAfterHealing);
+            return self.world.at(alive_at, Event::Phase(phase));
+        }
         self.world.phase = phase;
         self.world.trace.record(|recording| recording.add_phase(self.world.now, phase, &self.world.schedule));
-        let timeout = self.world.parameters.election;
         match phase {
             Phase::Chaos => {}
             Phase::Calm => {

@@ -8,7 +8,7 @@ use crate::clients::sessions::Sessions;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Job, Phase};
 use crate::engine::world::World;
-use crate::faults::operator::Operator;
+use crate::faults::operator::{MOVE_DOWN_MAX, Operator};
 use crate::faults::schedule::FaultClass;
 use crate::member::handshake::REMOVAL_CHECK_PAUSE;
 use crate::member::host::Process;
@@ -116,7 +116,7 @@ impl Control<'_> {
     /// The member moves to another address.
     pub fn on_move(&mut self, member: usize, moves: u64) {
         if self.world.members[member].moves < moves {
-            let down = self.world.members[member].rng.long_tail(20 * MILLISECOND, 2 * SECOND);
+            let down = self.world.members[member].rng.long_tail(20 * MILLISECOND, MOVE_DOWN_MAX);
             self.world.members[member].moves = moves;
             if !self.kill(member, Some(down)) {
                 self.world.log(|| about!([member], "{member} will be at address {moves}"));

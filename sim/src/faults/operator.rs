@@ -31,6 +31,8 @@ const ATTEMPTS_MAX: u32 = 40;
 const PAUSE: Nanos = 300 * MILLISECOND;
 /// After an unknown outcome, the operator makes no irreversible change for this long.
 const UNCERTAIN_PAUSE: Nanos = 12 * SECOND;
+/// A member that moves to another address is down for at most this long.
+pub(super) const MOVE_DOWN_MAX: Nanos = 2 * SECOND;
 
 /// Tenths of the log that a learner must have for its promotion, as in etcd.
 const PROMOTION_TENTHS: u64 = 9;
@@ -58,6 +60,8 @@ pub(crate) struct Operator {
     outcomes: BTreeMap<OpId, ChangeOutcome>,
     ops: u64,
     certain_from: Nanos,
+    /// By this time, each member whose new address is committed runs there.
+    pub(crate) moves_end: Nanos,
     /// The committed log has been processed through this index.
     known: LogIndex,
 }
@@ -279,6 +283,7 @@ impl Operator {
                     Some(urls) if *urls != peer_urls(host.id, host.moves) => {
                         let (delay, moves) = (host.rng.long_tail(MILLISECOND, 2 * SECOND), host.moves + 1);
                         world.after(delay, Event::Move { member, moves });
+                        self.moves_end = self.moves_end.max(world.now + delay + MOVE_DOWN_MAX);
                     }
                     None if host.process.is_some() => world.plan(member, 0, Job::CheckRemoval),
                     _ => {}
