@@ -29,12 +29,35 @@ async fn a_follower_moves_to_another_peer_address_under_load() -> Result<()> {
     let (_, moved) = cluster.roles().await?;
     let (id, url) = (cluster.members[moved].id().await?, format!("http://{}", free_address()?));
     history.kill(&mut cluster, moved)?;
-    let request = MemberUpdateRequest { id, peer_ur_ls: vec![url.clone()] };
-    let update = async |leader: &Client| leader.members().member_update(request.clone()).await;
-    cluster.change_members("Peer URLs already exists", update).await?;
+    update_address(&cluster, id, &url).await?;
     cluster.members[moved].set("--listen-peer-urls", &url);
     cluster.members[moved].start().await?;
     go_on(&cluster, &history, 3).await?;
+    history.check(&mut cluster).await.map(drop)
+}
+
+/// Each update needs both voters. One member moves after its update, and the other before.
+#[tokio::test]
+async fn two_voters_move_to_peer_addresses_with_tls_under_load() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Quorate, 2, &[WHOLE_LOG, "--peer-auto-tls"]).await?;
+    let history = record(&cluster).await?;
+    // Each member first changes from HTTP to TLS on the same port, and then changes its port.
+    let (first, second) = (cluster.members[0].peer.clone(), cluster.members[1].peer.clone());
+    for (moved, address) in [(0, first), (1, second), (0, free_address()?), (1, free_address()?)] {
+        let (id, url) = (cluster.members[moved].id().await?, format!("https://{address}"));
+        let is_updated_first = moved == 0;
+        if is_updated_first {
+            update_address(&cluster, id, &url).await?;
+        }
+        history.kill(&mut cluster, moved)?;
+        cluster.members[moved].set("--listen-peer-urls", &url);
+        cluster.members[moved].set("--initial-advertise-peer-urls", &url);
+        cluster.members[moved].start().await?;
+        if !is_updated_first {
+            update_address(&cluster, id, &url).await?;
+        }
+        go_on(&cluster, &history, 2).await?;
+    }
     history.check(&mut cluster).await.map(drop)
 }
 
@@ -67,6 +90,12 @@ async fn record(cluster: &Cluster) -> Result<History> {
     let history = History::record(cluster, Mix { retriers: 4, ..Mix::sized() });
     go_on(cluster, &history, cluster.running().count()).await?;
     Ok(history)
+}
+
+async fn update_address(cluster: &Cluster, id: u64, url: &str) -> Result<()> {
+    let request = MemberUpdateRequest { id, peer_ur_ls: vec![url.to_owned()] };
+    let update = async |leader: &Client| leader.members().member_update(request.clone()).await;
+    cluster.change_members("Peer URLs already exists", update).await
 }
 
 /// Waits for further writes, and checks the number of voters.
