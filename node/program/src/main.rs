@@ -16,6 +16,7 @@ use tikv_jemallocator::Jemalloc;
 static ALLOCATOR: Jemalloc = Jemalloc;
 
 fn main() -> ExitCode {
+    stop_on_panic();
     let arguments: Vec<_> = std::env::args_os().collect();
     if let Some(exit) = quorate_tools::etcdutl::run(&arguments).or_else(|| quorate_tools::run(&arguments)) {
         return exit;
@@ -36,7 +37,7 @@ fn main() -> ExitCode {
         output::report(quorate_node::full_text(&error));
         return ExitCode::FAILURE;
     }
-    stop_on_panic();
+    log_panics();
     if let Err(error) = survive_file_size_limit() {
         tracing::error!(target: "quorate", %error, "cannot start this member");
         return ExitCode::FAILURE;
@@ -58,8 +59,17 @@ fn survive_file_size_limit() -> nix::Result<()> {
     signals.thread_block()
 }
 
-/// A member must not continue after one of its threads has panicked.
+/// Neither a member nor a tool may continue after one of its threads or tasks has panicked.
 fn stop_on_panic() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::abort();
+    }));
+}
+
+/// Operators look for the reason of a stop in the log of the member.
+fn log_panics() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let place = panic.location().map_or_else(String::new, ToString::to_string);
@@ -69,6 +79,5 @@ fn stop_on_panic() {
             "internal error: this member stops"
         );
         report(panic);
-        std::process::abort();
     }));
 }
