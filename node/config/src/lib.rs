@@ -4,7 +4,7 @@
 //! `sources` collects the values as text, [`flags`] parses them into one struct for each group of flags, and
 //! [`Config`] combines the groups.
 //!
-//! The profile `release` does not optimise this package, so it must not have code that runs for each request.
+//! The profile `production` optimises this package for size, so it must not have code that runs for each request.
 
 #![warn(missing_docs, clippy::missing_errors_doc)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]
