@@ -129,6 +129,8 @@ fn raise_limits(config: &Config) -> Result<()> {
             "cannot raise the limit of open files to the system's maximum"
         );
     }
+    // tokio panics if it cannot open the descriptors of a runtime.
+    descriptors::Descriptors::of_process().require_enough()?;
     if config.lock_memory { lock_memory() } else { Ok(()) }
 }
 

@@ -91,7 +91,6 @@ pub(super) async fn serve(
     tls: Tls,
     stand_in: Option<StandIn>,
 ) -> Result<()> {
-    Descriptors::of_process().require_enough()?;
     let (own, had_data) = (recovered.identity.member, !recovered.founded);
     // A learner that an operator has added stays a learner.
     let graduates = config.auto_join && owner::applicant(directory.root())? == Some(own);
