@@ -10,7 +10,7 @@
  * @property {string[]} lanes
  * @property {Data['spans']} spans
  * @property {(Data['marks'][number] & {routine: boolean})[]} marks
- * @property {(Data['arrows'][number] & {routine: boolean})[]} arrows
+ * @property {(NonNullable<Data['arrows']>[number] & {routine: boolean})[]} arrows
  * @property {[number, string][]} states The time of each change of a member, and its cells with `|` between.
  */
 
