@@ -189,10 +189,15 @@ async fn keepalives_extend_leases_beyond_their_ttl() -> Result<()> {
     let cluster = single().await?;
     // On a busy machine a keepalive may be late, and the test starts again.
     let mut watcher = eventually("a renewed lease outlives a longer lease", async || {
+        let mut renewed = Instant::now();
         let (kept, _) = short_lease(&cluster, 2, &["kept"]).await?;
         let (_, mut watcher) = short_lease(&cluster, 4, &["timer"]).await?;
         loop {
-            ensure!(cluster.keep_alive(kept).await?.ttl == 2, "the renewed lease has expired");
+            let sent = Instant::now();
+            let ttl = cluster.keep_alive(kept).await?.ttl;
+            ensure!(renewed.elapsed() < Duration::from_secs(2), "a keepalive was late");
+            assert_eq!(ttl, 2, "the renewed lease has expired");
+            renewed = sent;
             if let Ok(response) = tokio::time::timeout(KEEPALIVE_INTERVAL, watcher.next()).await {
                 return Ok((format_events(&response?.events) == "-timer").then_some(watcher));
             }

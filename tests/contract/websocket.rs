@@ -105,7 +105,9 @@ async fn websockets_accept_tokens_as_cookie_or_subprotocol() -> Result<()> {
     let watches = |headers: &[(&'static str, &str)]| -> Result<bool> {
         let (mut socket, _) = Socket::connect_with(&cluster, "/v3/watch", headers)?;
         socket.send(&json!({ "create_request": { "key": "eg==" } }))?;
-        Ok(socket.next()?["result"]["canceled"] != json!(true))
+        let response = socket.next()?;
+        assert_eq!(response["result"]["created"], true, "{response}");
+        Ok(response["result"]["canceled"] != json!(true))
     };
     let protocol = |token: &str| format!("Bearer, {token}");
     assert!(watches(&[(PROTOCOL, &protocol(&root))])?);

@@ -93,6 +93,7 @@ async fn the_selected_kinds_of_damage_lose_no_write() -> Result<()> {
         futures::stream::iter(cases).map(run).buffer_unordered(CASES_AT_ONCE).collect().await;
     print!("{}", outcome::table(&outcomes));
     assert!(!outcomes.values().flatten().any(|outcome| *outcome == Outcome::Failed));
+    assert!(outcomes.values().flatten().any(|outcome| *outcome != Outcome::Unchanged), "no file was damaged");
     Ok(())
 }
 

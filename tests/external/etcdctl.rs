@@ -1,9 +1,11 @@
 //! Runs lines of shell against one member, first with etcdctl and then with Quorate's client as `ctl`. Standard
 //! output and exit codes must be equal, so each line restores the state that it needs, with `quiet`.
 //!
-//! A line that begins with `*` runs in every format. With `~`, revisions and new IDs may differ.
+//! A line that begins with `*` runs in every format. With `~`, revisions and new IDs may differ. In the
+//! format `simple`, a line with `!` must fail, and all others must succeed.
 
 use harness::{authority::Authority, prelude::*};
+use prost::encoding::{DecodeContext, decode_key, skip_field};
 use regex::bytes::Regex;
 use std::{os::unix::fs::symlink, process::Command};
 use tokio::{
@@ -21,21 +23,22 @@ quiet() { ref "$@" >/dev/null; }
 learner() { ref member list | grep unstarted | cut -d, -f1; }
 first() {
   n=$1; shift; rm -f pipe; mkfifo pipe
-  timeout 60 "$PROGRAM" "$@" <&0 >pipe & head -n $n pipe; kill $!; wait $!; true
+  timeout 60 "$PROGRAM" "$@" <&0 >pipe & head -n $n pipe | tee lines; kill $!; wait $!
+  [ $(wc -l <lines) = $n ]
 }
 "#;
 
 const KEYS: &str = r#"
 * ctl get k/ --prefix
 * ctl --hex get '' --from-key --limit 2
-* ctl get k/ --prefix --count-only
+*! ctl get k/ --prefix --count-only
 ctl get k/1 k/3 --keys-only --order descend --sort-by=MODIFY --consistency s
 ctl get k/ --prefix=true --print-value-only --rev 3 --keys-only=false
 ctl get k/ --prefix --min-mod-rev 3 --max-create-rev 3 -wjson
 ctl get k/ --prefix --stream --limit 2 -w json
 ETCDCTL_HEX=1 ETCDCTL_DIAL_TIMEOUT= ctl --keepalive-time 1m30s --debug=false get k/1
-* ctl watch k/1 --rev 2 --prev-kv -- sh -c 'env | grep ^ETCD_WATCH | sort; false'
-ETCDCTL_WATCH_KEY=k/1 ctl watch --rev 2 -- false
+*! ctl watch k/1 --rev 2 --prev-kv -- sh -c 'env | grep ^ETCD_WATCH | sort; false'
+! ETCDCTL_WATCH_KEY=k/1 ctl watch --rev 2 -- false
 first 3 watch -i < <(echo 'watch "k/1" --rev 2'; for _ in {1..600}; do echo || break; sleep 0.1; done)
 *~ quiet del a; quiet put a old; ctl put a new --prev-kv
 printf 'two\nlines' | ctl put a; ctl put a --ignore-value; ref get a
@@ -43,31 +46,31 @@ ctl put -- $'\xff' -1; ctl del $'\xff' --prev-kv
 *~ quiet put a old; ctl del a b --range --prev-kv
 *~ printf '%s\n' 'mod("k/1") > "0"' '' 'put a "x\ty"' 'get k/ --prefix' 'del none' '' '' | ctl txn; quiet del a
 printf '%s\n' 'value("k/1") = "no"' '' '' "get 'k/1'" '' | ctl txn -i
-echo nonsense | ctl txn
-ctl txn
-ctl watch -i
-ctl watch
-ctl put a
-ctl put a b --lease xyz
-ctl put a b --lease 99
-ctl put a b --max-request-bytes 1
-ctl get
-ctl get a b --prefix
-ctl get a --unknown
-ctl get a --order sideways
-ctl get a --rev 99999
-ctl get a -w yaml
+! echo nonsense | ctl txn
+! ctl txn
+! ctl watch -i
+! ctl watch
+! ctl put a
+! ctl put a b --lease xyz
+! ctl put a b --lease 99
+! ctl put a b --max-request-bytes 1
+! ctl get
+! ctl get a b --prefix
+! ctl get a --unknown
+! ctl get a --order sideways
+! ctl get a --rev 99999
+! ctl get a -w yaml
 ~ ctl compact --physical $(ref put a b -w fields | grep Revision | cut -d: -f2)
-ctl compaction x
-* ctl watch a --rev 1
+! ctl compaction x
+*! ctl watch a --rev 1
 * ctl lease list
 *~ ctl lease timetolive 7 --keys
 * ctl lease keep-alive --once 7
 ctl lease timetolive 8; ctl lease timetolive 8 -w json; ctl lease keep-alive 8
-ctl lease keep-alive 8 --once
+! ctl lease keep-alive 8 --once
 *~ ctl lease grant 600
-~ for FORMAT in simple json fields table; do ctl lease revoke $(ref lease grant 600 | cut -d' ' -f2); done
-ctl lease grant soon
+~ for FORMAT in table simple json fields; do ctl lease revoke $(ref lease grant 600 | cut -d' ' -f2); done
+! ctl lease grant soon
 "#;
 
 const CLUSTER: &str = r#"
@@ -81,30 +84,30 @@ ctl defrag --cluster
 ~ ctl member add new --learner --peer-urls http://127.0.0.1:1 | tr '",' '\n' | sort; quiet member remove $(learner)
 *~ quiet member add new --learner --peer-urls http://127.0.0.1:1; ctl member remove $(learner)
 * ctl member update $(ref member list | cut -d, -f1) --peer-urls $(ref member list | cut -d, -f4)
-ctl member promote 1
-ctl member remove xyz
-ctl member add new
+! ctl member promote 1
+! ctl member remove xyz
+! ctl member add new
 * $ALARM; ctl alarm list
-$ALARM; ctl endpoint health -w json
+! $ALARM; ctl endpoint health -w json
 * $ALARM; ctl alarm disarm
 ETCDCTL_ENDPOINTS=127.0.0.1:1,$ETCDCTL_ENDPOINTS ctl put a b
-ETCDCTL_ENDPOINTS=127.0.0.1:1 ETCDCTL_COMMAND_TIMEOUT=50ms ctl put a b
-* ETCDCTL_ENDPOINTS=127.0.0.1:1 ETCDCTL_COMMAND_TIMEOUT=50ms ctl endpoint status
+! ETCDCTL_ENDPOINTS=127.0.0.1:1 ETCDCTL_COMMAND_TIMEOUT=50ms ctl put a b
+*! ETCDCTL_ENDPOINTS=127.0.0.1:1 ETCDCTL_COMMAND_TIMEOUT=50ms ctl endpoint status
 "#;
 
 const SCRIPTS: &str = r#"
 ctl version
 unset ETCDCTL_COMMAND_TIMEOUT; ETCDCTL_API=3 ctl --command-timeout=1m snapshot save saved.db
-ETCDCTL_ENDPOINTS=127.0.0.1:1 ETCDCTL_COMMAND_TIMEOUT=50ms ctl snapshot save saved.db
-ctl snapshot save
+! ETCDCTL_ENDPOINTS=127.0.0.1:1 ETCDCTL_COMMAND_TIMEOUT=50ms ctl snapshot save saved.db
+! ctl snapshot save
 ctl mem li --write-out=table
 ctl lock a echo held
-ctl lock --ttl 30 a -- sh -c 'exit 7'
-~ first 2 lock b$$ | cut -d/ -f2
-~ first 2 elect c$$ me | cut -d/ -f2
+! ctl lock --ttl 30 a -- sh -c 'exit 7'
+~ set -o pipefail; first 2 lock b$$ | cut -d/ -f2
+~ set -o pipefail; first 2 elect c$$ me | cut -d/ -f2
 first 2 elect -l k
-ctl elect c
-ctl unknown
+! ctl elect c
+! ctl unknown
 "#;
 
 const USERS: &str = r#"
@@ -115,35 +118,35 @@ const USERS: &str = r#"
 * ctl auth status
 ctl user get root --detail; ctl user get ann --detail
 printf 'p\np\n' | ctl user add u; ETCDCTL_USER=u:p ctl endpoint health; quiet user delete u
-printf 'p\nq\n' | ctl user add u
+! printf 'p\nq\n' | ctl user add u
 ctl user add u --no-password; quiet user delete u
 * echo hers | ctl user passwd ann --interactive=false
 echo hers | ETCDCTL_USER=ann ctl get k/1
-ETCDCTL_USER=ann ctl --password hers put k/1 no
-ETCDCTL_USER=ann:hers ctl watch a -w json
-ETCDCTL_USER=ann:wrong ctl get k/1
-ETCDCTL_USER= ctl get k/1
+! ETCDCTL_USER=ann ctl --password hers put k/1 no
+! ETCDCTL_USER=ann:hers ctl watch a -w json
+! ETCDCTL_USER=ann:wrong ctl get k/1
+! ETCDCTL_USER= ctl get k/1
 ETCDCTL_CACERT= ctl get k/1 --insecure-skip-tls-verify
-ETCDCTL_CACERT=missing ctl get k/1
-ETCDCTL_USER= ETCDCTL_CERT= ETCDCTL_KEY= ETCDCTL_COMMAND_TIMEOUT=100ms ctl get k/1
-ctl role grant-permission app all a
+! ETCDCTL_CACERT=missing ctl get k/1
+! ETCDCTL_USER= ETCDCTL_CERT= ETCDCTL_KEY= ETCDCTL_COMMAND_TIMEOUT=100ms ctl get k/1
+! ctl role grant-permission app all a
 ctl auth disable; quiet role delete root; ctl auth enable
 "#;
 
 #[tokio::test]
 async fn commands_for_keys_and_leases_equal_those_of_etcdctl() -> Result<()> {
-    compare(&start().await?, "quorate", "", KEYS)
+    compare(&start().await?, "quorate", "", KEYS).await
 }
 
 #[tokio::test]
 async fn commands_for_the_cluster_equal_those_of_etcdctl() -> Result<()> {
     let alarm = r#"ALARM='curl -so /dev/null -d {"action":1,"memberID":5,"alarm":1} '$ETCDCTL_ENDPOINTS/v3/maintenance/alarm"#;
-    compare(&start().await?, "quorate", alarm, CLUSTER)
+    compare(&start().await?, "quorate", alarm, CLUSTER).await
 }
 
 #[tokio::test]
 async fn scripts_work_with_a_link_named_etcdctl() -> Result<()> {
-    compare(&start().await?, "etcdctl", "", SCRIPTS)
+    compare(&start().await?, "etcdctl", "", SCRIPTS).await
 }
 
 #[tokio::test]
@@ -173,7 +176,7 @@ async fn commands_with_tls_and_a_login_equal_those_of_etcdctl() -> Result<()> {
         "export ETCDCTL_ENDPOINTS={address} ETCDCTL_USER=root:secret ETCDCTL_CACERT={ca} ETCDCTL_CERT={} ETCDCTL_KEY={}",
         own.cert, own.key
     );
-    compare(&cluster, "quorate", &variables, USERS)
+    compare(&cluster, "quorate", &variables, USERS).await
 }
 
 /// The first endpoint is a proxy that closes the connection instead of passing on the response to the write.
@@ -236,7 +239,7 @@ async fn start() -> Result<Cluster> {
 }
 
 /// Quorate's client runs by this `name`. The shell runs `preamble` before each line.
-fn compare(cluster: &Cluster, name: &str, preamble: &str, lines: &str) -> Result<()> {
+async fn compare(cluster: &Cluster, name: &str, preamble: &str, lines: &str) -> Result<()> {
     let (etcdctl, own) = (programs::etcd_tool("etcdctl")?, cluster.folder().join(name));
     symlink(programs::quorate()?, &own)?;
     let time = Regex::new(r"[0-9.]+(µs|ms|s)\b")?;
@@ -244,8 +247,9 @@ fn compare(cluster: &Cluster, name: &str, preamble: &str, lines: &str) -> Result
     let changing = Regex::new(r#"(evision"? ?:? ?)[0-9]+| *[0-9a-f]{11,}|\b3[0-9]{3}s?\b"#)?;
     let mut differences = Vec::new();
     for line in lines.trim().lines() {
-        let script = line.trim_start_matches(['*', '~']);
-        let may_change = line[..2].contains('~');
+        let script = line.trim_start_matches(['*', '~', '!']);
+        let marks = &line[..line.len() - script.len()];
+        let may_change = marks.contains('~');
         for format in &FORMATS[..if line.starts_with('*') { FORMATS.len() } else { 1 }] {
             let run = |program: &std::path::Path| -> Result<(String, String)> {
                 let output = Command::new("bash")
@@ -263,7 +267,7 @@ fn compare(cluster: &Cluster, name: &str, preamble: &str, lines: &str) -> Result
                     .output()?;
                 let mut text = output.stdout;
                 if may_change && *format == "protobuf" {
-                    text.truncate(1);
+                    text = format!("{:?}", field_numbers(&text)).into();
                 } else if may_change {
                     text = changing.replace_all(&text, "${1}N".as_bytes()).into_owned();
                 } else if script.contains("health") || script.contains("defrag") {
@@ -273,9 +277,17 @@ fn compare(cluster: &Cluster, name: &str, preamble: &str, lines: &str) -> Result
                 let errors = String::from_utf8_lossy(&output.stderr).into_owned();
                 Ok((format!("{}: {}", output.status, text.escape_ascii()), errors))
             };
-            let ((theirs, their_errors), (ours, our_errors)) = (run(&etcdctl)?, run(&own)?);
-            // The member may append an entry of its own between two runs.
-            if theirs != ours && run(&etcdctl)?.0 != ours {
+            let run_both = || Ok([run(&etcdctl)?, run(&own)?]);
+            let [(theirs, their_errors), (ours, our_errors)] = if script.contains("endpoint status") {
+                while_unchanged(cluster, run_both).await?
+            } else {
+                run_both()?
+            };
+            let has_failed = !theirs.starts_with("exit status: 0:");
+            if *format == "simple" && has_failed != marks.contains('!') {
+                differences.push(format!("{line}\netcdctl has an unexpected {theirs}\n{their_errors}"));
+            }
+            if theirs != ours {
                 differences.push(format!(
                     "{line} ({format})\netcdctl: {theirs}\nquorate: {ours}\n{their_errors}{our_errors}"
                 ));
@@ -284,4 +296,25 @@ fn compare(cluster: &Cluster, name: &str, preamble: &str, lines: &str) -> Result
     }
     assert!(differences.is_empty(), "{} differences:\n{}", differences.len(), differences.join("\n"));
     Ok(())
+}
+
+/// Returns a result of `read` during which the status of the member has not changed. A member sometimes appends
+/// an entry of its own.
+async fn while_unchanged<T>(member: &Client, read: impl Fn() -> Result<T>) -> Result<T> {
+    eventually("the member is idle", async || {
+        let before = member.status().await?;
+        let result = read()?;
+        Ok((member.status().await? == before).then_some(result))
+    })
+    .await
+}
+
+/// The numbers of the fields of a protobuf message.
+fn field_numbers(mut message: &[u8]) -> Vec<u32> {
+    let next = || {
+        let (number, kind) = decode_key(&mut message).ok()?;
+        skip_field(kind, number, &mut message, DecodeContext::default()).ok()?;
+        Some(number)
+    };
+    std::iter::from_fn(next).collect()
 }

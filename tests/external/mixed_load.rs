@@ -108,7 +108,7 @@ async fn run(
 
 #[tokio::test]
 async fn every_request_that_etcd_serves_is_served_within_the_budget() -> Result<()> {
-    let (plan, processors) = (draw(harness::seed()?), std::thread::available_parallelism()?.get());
+    let (plan, processors) = (draw(harness::seed()), std::thread::available_parallelism()?.get());
     for busy_loops in sized(vec![0], vec![0, processors]) {
         let busy = |_| Process::spawn(Command::new("sh").args(["-c", "while :; do :; done"]));
         let _busy = (0..busy_loops).map(busy).collect::<Result<Vec<_>>>()?;

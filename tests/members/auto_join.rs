@@ -109,6 +109,10 @@ async fn a_damaged_member_is_replaced_once_despite_crashes() -> Result<()> {
     let wiped = Instant::now();
     member.start().await?;
     assert_within("whole again", wiped.elapsed(), Duration::from_secs(30));
+    assert!(
+        load.take().succeeded().any(|write| write.due > wiped),
+        "no write succeeded during the replacement"
+    );
     load.stop().await?;
     let old = member.id().await?;
     member.kill()?;

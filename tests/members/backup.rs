@@ -154,7 +154,7 @@ async fn a_single_backup_takes_no_data_from_a_member_without_a_quorum() -> Resul
     let mut cluster = Cluster::start(Server::Quorate, 3, &[]).await?;
     cluster.members[1..].iter_mut().try_for_each(|member| member.kill())?;
     let once = ["--endpoints", &cluster.address, "backup", "--once", "--to", &cluster.path("backup")];
-    assert!(programs::run_quorate(&once).is_err());
+    assert_contains(&programs::run_quorate(&once).expect_err("no quorum").to_string(), &["leader"]);
     assert!(Backup::new(cluster.path("backup")).status()?.is_empty());
     Ok(())
 }

@@ -106,12 +106,7 @@ async fn the_running_member_with_the_highest_priority_leads() -> Result<()> {
         eventually("m2 leads", async || Ok(cluster.leader().await? == 1)).await?;
         cluster.members[2].start().await?;
         let returns = Box::pin(eventually("m3 leads", async || Ok(cluster.leader().await? == 2)));
-        // The short form waits without load.
-        if sized(true, false) {
-            returns.await?;
-        } else {
-            unnoticed(&reconnected(&clients), returns).await?;
-        }
+        unnoticed(&reconnected(&clients), returns).await?;
     }
     Ok(())
 }

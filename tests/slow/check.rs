@@ -34,7 +34,7 @@ async fn check_finds_flipped_bytes_in_log_and_state_store() -> Result<()> {
     let before = files::fingerprint(&member.data_dir)?;
     let intact = check(member)?;
     assert!(intact.0, "the check finds damage before the first flip");
-    let mut random = Random::new(1, 0);
+    let mut random = Random::new(harness::seed(), 0);
     for (folder, flips) in [("member/wal", sized(5, 40)), ("member/state", sized(15, 120))] {
         let (paths, mut found) = (files::list(&member.data_dir.join(folder))?, 0);
         for _ in 0..flips {

@@ -2,9 +2,9 @@
 //! change.
 
 use compare::{CompareResult, TargetUnion};
-use harness::prelude::*;
+use harness::{prelude::*, wait::assert_within};
 
-/// Maximum time between two responses to serializable reads. The short form allows five times as much.
+/// Maximum time between two responses to serializable reads.
 const GAP_LIMIT: Duration = Duration::from_millis(200);
 /// Longest election timeout: an election caused by the request has started by then.
 const AFTERMATH: Duration = Duration::from_secs(2);
@@ -12,7 +12,7 @@ const AFTERMATH: Duration = Duration::from_secs(2);
 const PACE: Pace = Pace::Clients(3, Duration::from_millis(5));
 
 fn keys() -> usize {
-    sized(40_000, 400_000)
+    sized(200_000, 400_000)
 }
 
 #[tokio::test]
@@ -41,43 +41,34 @@ async fn a_delete_of_many_keys_does_not_stop_other_clients() -> Result<()> {
 }
 
 /// Runs a request while other clients read and write, and checks the longest times between their responses.
-/// A busy machine can only lengthen these times, so the short form needs only one good attempt.
 async fn others_are_served(request: impl AsyncFn(&Client) -> Result<()>) -> Result<()> {
     let cluster = Cluster::start(Server::tested(), 3, &[]).await?;
     let clients = || cluster.members.iter().map(|member| member.client.reconnected()).collect::<Vec<_>>();
-    let limit = GAP_LIMIT * sized(5, 1);
-    let attempt = async || {
-        if cluster.get("h/00000000").await?.is_none() {
-            load::fill(&cluster, keys(), |key| message::put(&format!("h/{key:08}"), "v")).await?;
-        }
-        let (readers, writers) = (clients(), clients());
-        let reads = Load::start(PACE, async move |member, _| {
-            readers[member]
-                .range(RangeRequest { serializable: true, ..message::range("h-load", "") })
-                .await?;
-            Ok(())
-        });
-        let writes = Load::start(PACE, async move |member, _| {
-            Ok(writers[member].set("h-load", "v").await.map(drop)?)
-        });
-        tokio::try_join!(reads.progress(30), writes.progress(30))?;
-        let (term, start) = (cluster.status().await?.raft_term, Instant::now());
-        request(&cluster).await?;
-        let (took, end) = (start.elapsed(), Instant::now());
-        tokio::time::sleep(AFTERMATH).await;
-        let (reads, writes) = (reads.stop().await?, writes.stop().await?);
-        reads.ensure_success().and(writes.ensure_success())?;
-        let [read_gap, write_gap] = [&reads, &writes].map(|tally| tally.longest_gap_between(start, tally.to));
-        let during = reads.longest_gap_between(start, end);
-        println!(
-            "took {took:?}; gaps of reads {during:?} meanwhile and {read_gap:?} in all, of writes {write_gap:?}"
-        );
-        // A small store is fast enough to pass a fixed limit even if the request stops all reads.
-        ensure!(during <= took / 4 && read_gap <= limit, "reads had to wait");
-        // A write that follows the expensive request in the log waits until that request is applied.
-        ensure!(write_gap <= took + limit, "writes had to wait");
-        ensure!(cluster.status().await?.raft_term == term, "the leader has changed");
+    load::fill(&cluster, keys(), |key| message::put(&format!("h/{key:08}"), "v")).await?;
+    let (readers, writers) = (clients(), clients());
+    let reads = Load::start(PACE, async move |member, _| {
+        readers[member].range(RangeRequest { serializable: true, ..message::range("h-load", "") }).await?;
         Ok(())
-    };
-    if sized(true, false) { eventually("other clients are served", attempt).await } else { attempt().await }
+    });
+    let writes =
+        Load::start(PACE, async move |member, _| Ok(writers[member].set("h-load", "v").await.map(drop)?));
+    tokio::try_join!(reads.progress(30), writes.progress(30))?;
+    let (term, start) = (cluster.status().await?.raft_term, Instant::now());
+    request(&cluster).await?;
+    let (took, end) = (start.elapsed(), Instant::now());
+    tokio::time::sleep(AFTERMATH).await;
+    let (reads, writes) = (reads.stop().await?, writes.stop().await?);
+    reads.ensure_success().and(writes.ensure_success())?;
+    let [read_gap, write_gap] = [&reads, &writes].map(|tally| tally.longest_gap_between(start, tally.to));
+    let during = reads.longest_gap_between(start, end);
+    println!(
+        "took {took:?}; gaps of reads {during:?} meanwhile and {read_gap:?} in all, of writes {write_gap:?}"
+    );
+    // A small store is fast enough to pass a fixed limit even if the request stops all reads.
+    assert!(during <= took * sized(3, 1) / 4, "reads had to wait for the request");
+    assert_within("the next read is served", read_gap, GAP_LIMIT);
+    // A write that follows the expensive request in the log waits until that request is applied.
+    assert_within("the next write is acknowledged", write_gap, took + GAP_LIMIT);
+    assert_eq!(cluster.status().await?.raft_term, term, "the leader has changed");
+    Ok(())
 }

@@ -117,7 +117,7 @@ impl Life {
         let cluster = Cluster::start(Server::Quorate, MEMBERS, &FLAGS).await?;
         eventually("the keys are written", async || load::fill(&cluster, KEYS, |key| put(key, key)).await)
             .await?;
-        Ok(Self { cluster, random: Random::new(seed()?, 0), updates, attempts: 0, snapshots: 0 })
+        Ok(Self { cluster, random: Random::new(seed(), 0), updates, attempts: 0, snapshots: 0 })
     }
 
     /// Lets another member lead: by an election while the leader is paused, or else by a transfer.
@@ -163,7 +163,7 @@ impl Life {
             while let Some(piece) = stream.message().await? {
                 bytes += piece.blob.len();
             }
-            ensure!(bytes > KEYS * VALUE_BYTES, "the backup has only {bytes} bytes");
+            assert!(bytes > KEYS * VALUE_BYTES, "the backup has only {bytes} bytes");
             Ok(())
         })
         .await

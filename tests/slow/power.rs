@@ -30,6 +30,8 @@ const WRITES: u64 = 1_500;
 const AFTER_FAILURE: Duration = Duration::from_secs(2);
 /// A member exits within this time after a failed sync, or not at all.
 const EXIT_LIMIT: Duration = Duration::from_secs(15);
+/// Number of clusters with a failed sync. The short form stops as soon as a member has deleted a table.
+const CLUSTERS_MAX: u64 = 8;
 /// Number of clusters without syncs, of which one must lose data. A cut may leave all data by chance.
 const UNSYNCED_CLUSTERS_MAX: usize = 5;
 
@@ -51,7 +53,7 @@ fn a_cut_before_the_first_instruction_of_a_member_changes_nothing() -> Result<()
     create_notes(&undo)?;
     fs::write(disk.join("file"), "synced")?;
     for _ in 0..2 {
-        assert_eq!(cut_power(&disk, &undo, &mut random()?)?, Losses::default());
+        assert_eq!(cut_power(&disk, &undo, &mut random())?, Losses::default());
         assert_eq!(fs::read(disk.join("file"))?, b"synced");
     }
     Ok(())
@@ -60,7 +62,7 @@ fn a_cut_before_the_first_instruction_of_a_member_changes_nothing() -> Result<()
 /// Shows that the other tests can fail.
 #[tokio::test]
 async fn a_power_cut_loses_data_with_unsafe_no_fsync() -> Result<()> {
-    let mut random = random()?;
+    let mut random = random();
     for _ in 0..UNSYNCED_CLUSTERS_MAX {
         let mut rack = Rack::new(&["--unsafe-no-fsync"], false)?;
         rack.cut(Cut::Late, &mut random).await?;
@@ -79,21 +81,24 @@ fn reports_lost_data(error: &str) -> bool {
     [VIOLATION, "has ended;"].iter().any(|part| error.contains(part))
 }
 
-fn random() -> Result<ChaCha8Rng> {
-    Ok(ChaCha8Rng::seed_from_u64(harness::seed()?))
+fn random() -> ChaCha8Rng {
+    ChaCha8Rng::seed_from_u64(harness::seed())
 }
 
 /// The first cluster counts the syncs of a run. In each later cluster one of these syncs fails. The cluster
 /// loses power after that, and once more at a random time. [`sync_points`] has the cuts during a sync.
 async fn cut_repeatedly(is_encrypted: bool) -> Result<()> {
-    let (mut random, mut rack, start) = (random()?, Rack::new(&[], is_encrypted)?, Instant::now());
+    let (mut random, mut rack, start) = (random(), Rack::new(&[], is_encrypted)?, Instant::now());
     let mut losses = rack.cut(Cut::Late, &mut random).await?;
     let (syncs, run_time) = (rack.supply.syncs()?, start.elapsed());
     rack.recover().await?;
-    let clusters = sized(1, 8);
-    for number in 0..clusters {
+    let clusters = sized(1, CLUSTERS_MAX);
+    for number in 0..CLUSTERS_MAX {
+        if number >= clusters && losses.tables_removed > 0 {
+            break;
+        }
         // Distributes the failures evenly over all syncs.
-        let sync = (syncs * (2 * number + 1) / (2 * clusters)).max(1);
+        let sync = (syncs * (2 * (number % clusters) + 1) / (2 * clusters)).max(1);
         let mut rack = Rack::new(&[], is_encrypted)?;
         for cut in [Cut::AfterFailure(sync), Cut::After(run_time * (random.next_u32() % 1000) / 1000)] {
             losses.add(rack.cut(cut, &mut random).await.with_context(|| format!("the cut {cut:?}"))?);
@@ -105,7 +110,7 @@ async fn cut_repeatedly(is_encrypted: bool) -> Result<()> {
         losses.renames_seen > 0,
         "no rename to {CURRENT:?} was seen: some file operations are not observed"
     );
-    assert!(losses.tables_removed >= sized(0, 1), "no cut can have hit the deletion of tables");
+    assert!(losses.tables_removed > 0, "no cut can have hit the deletion of tables");
     Ok(())
 }
 

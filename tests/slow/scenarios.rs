@@ -19,7 +19,7 @@
 //! | 7 election and monitoring | | [`elect`] | [`elect`] |
 //! | 8 reliable storage | | [`serve`] | [`serve`] |
 //!
-//! The long forms have the full numbers. Only they enforce times and rates, so run them on an idle machine:
+//! The long forms have the full numbers. Their deadlines are tight, so run them on an idle machine:
 //! `QUORATE_LONG=1 QUORATE=target/release/quorate cargo test --test slow scenarios -- --test-threads 1`.
 
 /// Declares the tests of a claim, which is a function of a [`Scene`]: by default one test for each API.

@@ -6,6 +6,7 @@ mod link;
 use harness::{
     load::{Until, Writer, numbered_put},
     prelude::*,
+    wait::assert_within,
 };
 use link::{Link, Speed};
 
@@ -14,8 +15,7 @@ pub const ABSENT: Duration = Duration::from_secs(12);
 pub const INSTALLED: &str = "quorate_snapshot_installed_total";
 const SENT: &str = "quorate_snapshot_sent_bytes_total";
 const INSTALL_LIMIT: Duration = Duration::from_secs(300);
-/// Maximum time between two acknowledged writes during a transfer. Only the long form has this limit, because
-/// the short form shares the machine with other tests.
+/// Maximum time between two acknowledged writes during a transfer.
 const GAP_LIMIT: Duration = Duration::from_secs(1);
 /// Bytes of the pending puts while the store is filled.
 const FILL_BYTES: usize = 500_000;
@@ -25,6 +25,10 @@ const IN_TRANSIT_BYTES: f64 = 14e6;
 const RECEIVER: usize = 2;
 /// A link that is slow enough for a kill in the middle of a transfer.
 const MODERATE: Speed = Speed { bytes_per_second: 10_000_000, round_trip: Duration::ZERO };
+const SLOW: Speed = Speed { bytes_per_second: 1_000_000, ..MODERATE };
+const FAST: Speed = Speed { bytes_per_second: 100_000_000, ..MODERATE };
+/// Number of writes that must be acknowledged in the middle of a transfer.
+const WRITES_IN_TRANSFER: u64 = 100;
 
 /// The state to send, and the writes during the whole test.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +55,11 @@ fn usual() -> Shape {
 #[tokio::test]
 async fn an_absent_member_installs_a_snapshot_while_the_others_serve() -> Result<()> {
     let mut test = Transfer::prepare(usual()).await?;
-    test.leave_behind().await?;
+    let whole = test.interrupt_at(0.1).await?;
+    test.link.limit(SLOW);
+    test.load.progress(WRITES_IN_TRANSFER).await?;
+    assert!(test.sent()? < whole * 0.9, "writes had to wait for the end of the transfer");
+    test.link.limit(FAST);
     test.install(RECEIVER).await?;
     test.assert_no_gap();
     test.compare().await
@@ -185,7 +193,7 @@ impl Transfer {
 
     /// Leaves the receiver behind, and returns the size of the state once a part of it has been sent.
     async fn interrupt_at(&mut self, part: f64) -> Result<f64> {
-        self.link.limit(Speed { bytes_per_second: MODERATE.bytes_per_second * sized(1, 10), ..MODERATE });
+        self.link.limit(sized(MODERATE, FAST));
         self.leave_behind().await?;
         let whole = self.stored()?;
         eventually("a part of the snapshot is sent", async || Ok(self.sent()? >= whole * part)).await?;
@@ -205,8 +213,8 @@ impl Transfer {
 
     fn assert_no_gap(&self) {
         let writes = self.load.take();
-        println!("longest time without an acknowledged write {:?}", writes.longest_gap());
-        assert!(writes.succeeded().count() > 0 && writes.longest_gap() <= sized(PATIENCE, GAP_LIMIT));
+        assert!(writes.succeeded().count() > 0, "no write was acknowledged: {:?}", writes.first_error);
+        assert_within("the next write is acknowledged", writes.longest_gap(), GAP_LIMIT);
     }
 
     /// Bytes of snapshots that the running members have sent, apart from the receiver.

@@ -323,7 +323,9 @@ impl Cluster {
                 return Ok(Some(Ok(())));
             };
             let says = |reason| status.message().contains(reason);
-            if says("in sync with leader") || says("unhealthy cluster") {
+            // A new member serves clients a moment before the log says that it has started.
+            if says("not enough started members") || says("in sync with leader") || says("unhealthy cluster")
+            {
                 return Err(status.into());
             }
             if status.code() == tonic::Code::Unavailable {

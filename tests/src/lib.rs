@@ -66,9 +66,9 @@ pub fn variable(name: &str) -> Result<Option<u64>> {
     parsed.transpose().with_context(|| format!("{name} must be a number"))
 }
 
-/// The seed for the random choices of a test: the variable `QUORATE_SEED`, or 1.
-pub fn seed() -> Result<u64> {
-    Ok(variable("QUORATE_SEED")?.unwrap_or(1))
+/// The seed for the random choices of a test: the variable `QUORATE_SEED`, or 1. Panics if it is no number.
+pub fn seed() -> u64 {
+    variable("QUORATE_SEED").expect("a seed").unwrap_or(1)
 }
 
 /// Panics unless the text contains every part.

@@ -149,6 +149,11 @@ impl Process {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
+    /// Deletes the output, so that an expected panic does not fail the test.
+    pub fn forget_output(&mut self) {
+        self.output = None;
+    }
+
     /// Waits until one line of the output contains all parts, and returns this line.
     pub async fn wait_logged(&self, parts: &[&str]) -> Result<String> {
         let has_all = |line: &&str| parts.iter().all(|part| line.contains(part));
@@ -192,8 +197,26 @@ pub fn memory_bytes(file: &str, field: &str) -> Result<u64> {
 }
 
 impl Drop for Process {
+    /// Fails the test after a panic of the process. A cluster hides the end of one member from its clients.
     fn drop(&mut self) {
         // The process may have been waited for already.
         let _ = self.kill();
+        if !std::thread::panicking() {
+            let has_panicked = self.log_text().is_ok_and(|text| text.contains(" panicked at "));
+            assert!(!has_panicked, "a process has panicked; {}", self.last_lines());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    #[should_panic(expected = "a process has panicked")]
+    async fn a_panic_of_a_process_fails_the_test() {
+        let mut process =
+            Process::spawn(Command::new("echo").arg("thread 'log' panicked at a.rs")).expect("echo");
+        process.wait_end().await.expect("echo ends");
     }
 }

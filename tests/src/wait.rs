@@ -6,6 +6,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// Time limit of every expected event. It only ends tests that hang, so it suits a very busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(120);
+/// The delay that other tests may cause. Short forms share the machine, and long forms run one at a time.
+const BUSY_SLACK: Duration = Duration::from_secs(5);
 /// The pause between two attempts is a tenth of the time waited so far, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -69,17 +71,28 @@ pub async fn eventually_within<A: Attempt>(
     Err(reason.context(format!("waited {limit:?} in vain until {what}")))
 }
 
-/// Prints how long something took. Only the long form panics above the limit, because short forms must pass
-/// on a busy machine.
+/// A time limit for an idle machine, plus [`BUSY_SLACK`] in the short form.
+pub fn deadline(limit: Duration) -> Duration {
+    crate::sized(limit + BUSY_SLACK, limit)
+}
+
+/// Prints how long something took, and panics above the [`deadline`] for this limit.
 #[track_caller]
 pub fn assert_within(what: &str, took: Duration, limit: Duration) {
+    let limit = deadline(limit);
     println!("{what} after {took:.1?}, limit {limit:?}");
-    assert!(crate::sized(true, took <= limit), "{what} after {took:?}, but the limit is {limit:?}");
+    assert!(took <= limit, "{what} after {took:?}, but the limit is {limit:?}");
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[should_panic(expected = "the lock passes on after 10s")]
+    fn a_missed_deadline_fails_the_test() {
+        assert_within("the lock passes on", Duration::from_secs(10), Duration::from_secs(4));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_a_condition_that_holds_ends_the_wait() {

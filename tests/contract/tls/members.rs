@@ -139,6 +139,11 @@ async fn connected_members_are_disconnected_when_their_certificate_is_revoked() 
     assert_replicates(&staying[0], &staying[1], "among themselves").await?;
     if SERVER == Server::Quorate {
         eventually("the revoked member is cut off", async || Ok(is_cut_off(leaving).await)).await?;
+        assert_replicates(&staying[0], &staying[1], "secret").await?;
+        assert!(is_cut_off(leaving).await, "the revoked member is connected again");
+        let local =
+            leaving.client.range(RangeRequest { serializable: true, ..message::range("k", "") }).await?;
+        assert_ne!(local.kvs[0].value, "secret", "the revoked member has received data");
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use harness::{
     prelude::*,
     secured::prepare_peers,
     users::{self, FAST_LOGINS, PASSWORD},
-    wait::assert_within,
+    wait::{assert_within, deadline},
 };
 use proxy::Fault;
 use std::{fs, path::PathBuf, process::Command};
@@ -96,7 +96,7 @@ async fn a_cluster_survives_the_loss_of_all_disks() -> Result<()> {
         set(&cluster, &format!("large-{number}"), &"x".repeat(1 << 20)).await?;
     }
     wait_saved_by(&cluster).await?;
-    for _ in 0..sized(0, 10) {
+    for _ in 0..sized(1, 10) {
         cluster.kill_leader().await?;
         cluster.start_all().await?;
         set(&cluster, "k", "after a new leader").await?;
@@ -124,12 +124,8 @@ async fn a_cluster_survives_the_loss_of_all_disks() -> Result<()> {
     cluster.members[leader].kill()?;
     let leader_lost = began.elapsed();
     load.progress(2).await?;
-    if sized(true, false) {
-        wait_saved_by(&cluster).await?;
-    } else {
-        // Just too long for a new leader that has saved nothing.
-        tokio::time::sleep(LOSS_MAX.saturating_sub(began.elapsed() - leader_lost)).await;
-    }
+    // Just too long for a new leader that has saved nothing.
+    tokio::time::sleep(deadline(LOSS_MAX).saturating_sub(began.elapsed() - leader_lost)).await;
     for (_, member) in cluster.running() {
         assert!(!member.log_text()?.contains("downloading the whole snapshot"));
     }
@@ -203,6 +199,7 @@ async fn a_backup_over_https_outlasts_the_faults_of_its_bucket() -> Result<()> {
     let revision = cluster.set("k", "while the bucket is slow").await?;
     let saved_until = || cluster.metric("quorate_backup_changes_saved_until_timestamp_seconds");
     eventually("the metric of the alert falls behind", async || {
+        assert!(saved_until()? > 0.0, "the metric is missing");
         Ok(std::time::UNIX_EPOCH.elapsed()?.as_secs_f64() - saved_until()? > sized(8.0, 45.0))
     })
     .await?;

@@ -30,7 +30,7 @@ async fn any_revision_is_restored(server: Server) -> Result<()> {
     /// processes.
     const RESTORES: usize = 4;
     let cluster = Cluster::start(server, 1, &[]).await?;
-    let mut random = Random::new(1, 0);
+    let mut random = Random::new(harness::seed(), 0);
     let mut write = async || {
         for number in 0..WRITES {
             let key = format!("k{}", random.below(KEYS));

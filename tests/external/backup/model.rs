@@ -220,7 +220,7 @@ impl Life {
 
 #[tokio::test]
 async fn every_copy_and_restored_moment_is_equal_to_the_model() -> Result<()> {
-    let (seed, rounds) = (harness::seed()?, sized(10, 100));
+    let (seed, rounds) = (harness::seed(), sized(10, 100));
     let cluster = Cluster::start(Server::Etcd, 1, &[FAST_LOGINS]).await?;
     users::add(&cluster, "root", &["root"]).await?;
     fs::write(cluster.path("keys"), MASTER_KEY_LINE)?;

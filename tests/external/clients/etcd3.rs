@@ -59,6 +59,6 @@ async fn the_tests_of_etcd3_pass() -> Result<()> {
         .env("SKIPPED", SKIPPED.map(|(name, _)| name).join("\n"));
     let report = programs::output(mocha.current_dir(folder))?;
     println!("{report}");
-    assert!(report.contains(" passing") && !report.contains(" 0 passing"), "no test has run");
+    assert_contains(&report, &[" 131 passing"]);
     Ok(())
 }

@@ -106,7 +106,7 @@ impl Trial {
         if case.class == Class::Key {
             cluster.encrypt()?;
         }
-        let mut random = Random::new(harness::seed()?, case.number());
+        let mut random = Random::new(harness::seed(), case.number());
         let mut holders: Vec<usize> = (0..size).collect();
         holders.sort_by_cached_key(|_| random.below(u64::MAX));
         let minority = (size - 1) / 2;

@@ -47,18 +47,22 @@ impl Pair {
         self.played += 1;
         let [etcd, quorate] = &mut self.players;
         let (mut played, mut short_lease) = (Played::default(), None);
+        let mut sent = Vec::new();
         for step in program.iter().map(|step| Some(step.starting_at(self.revision))).chain([None]) {
-            if let Some(Step { request: Request::LeaseGrant(LeaseGrantRequest { ttl: ..=1, .. }), .. }) = step
-            {
-                short_lease.get_or_insert_with(Instant::now);
-            }
-            let (theirs, ours) = match step {
-                Some(step) => try_join!(etcd.send(&step), quorate.send(&step))?,
+            let begun = Instant::now();
+            let (theirs, ours) = match &step {
+                Some(step) => try_join!(etcd.send(step), quorate.send(step))?,
                 None => try_join!(etcd.end(), quorate.end())?,
             };
+            if let Some(Step { request: Request::LeaseGrant(LeaseGrantRequest { ttl: ..=1, .. }), .. }) = step
+                && matches!(theirs, ResponseText::Success(_))
+            {
+                short_lease.get_or_insert(begun);
+            }
+            sent.extend(step);
             if theirs != ours {
                 let is_expiring = short_lease.is_some_and(|granted| granted.elapsed() > SHORT_LEASE_LIFE);
-                match known_difference(&theirs, &ours).or(is_expiring.then_some("a lease expires")) {
+                match known_difference(&sent, &theirs, &ours).or(is_expiring.then_some("a lease expires")) {
                     Some(reason) => println!("a program ends at a known difference: {reason}"),
                     None => played.difference = Some([theirs, ours]),
                 }

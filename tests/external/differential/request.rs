@@ -58,6 +58,11 @@ pub struct Step {
 }
 
 impl Step {
+    /// Whether the step may change users, roles or permissions.
+    pub fn manages_users(&self) -> bool {
+        matches!(self.request, Request::Manage(_))
+    }
+
     /// The step with revisions relative to `start`.
     pub fn starting_at(&self, start: i64) -> Self {
         let mut step = self.clone();

@@ -1,8 +1,12 @@
 //! Brings responses into a form that must be equal on both servers. Everything hidden here is random or
 //! listed in docs/reference/differences.md.
 
-use super::draw::LEASES;
+use super::{
+    draw::LEASES,
+    request::{Request, Step},
+};
 use harness::prelude::*;
+use regex::Regex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -38,21 +42,28 @@ impl From<Status> for ResponseText {
 }
 
 /// Returns the row of docs/reference/differences.md that explains two different responses, if any. Later
-/// responses cannot be compared.
-pub fn known_difference(etcd: &ResponseText, other: &ResponseText) -> Option<&'static str> {
-    if other.text().contains("unknown result or target in compare") {
+/// responses cannot be compared. `sent` has the steps so far: they must give the cause for the difference.
+pub fn known_difference(sent: &[Step], etcd: &ResponseText, other: &ResponseText) -> Option<&'static str> {
+    // prost prints the known values of an enumeration by name, and the unknown ones as numbers.
+    let unknown = Regex::new(r"\b(result|target|perm_type): -?[0-9]").expect("a pattern");
+    let has_unknown_value = unknown.is_match(&format!("{:?}", sent.last()));
+    if has_unknown_value && other.text().contains("unknown result or target in compare") {
         return Some("a compare with an unknown result or target");
     }
-    if other.text().contains("etcdserver: permission not given") {
+    if has_unknown_value && other.text().contains("etcdserver: permission not given") {
         return Some("a permission of an unknown type");
     }
-    let is_lost = other.text() == LOST || only_lost_permissions(etcd.text(), other.text());
+    let mut since_watch = sent.iter().skip_while(|step| !matches!(step.request, Request::Watch(..)));
+    let is_lost = since_watch.any(Step::manages_users) && only_lost_permissions(etcd.text(), other.text());
     is_lost.then_some("a watch whose user loses the permission")
 }
 
 /// Whether the events of all watches are equal, apart from watches that ended because their owner lost the
 /// permission.
 fn only_lost_permissions(etcd: &str, other: &str) -> bool {
+    if other == LOST {
+        return true;
+    }
     let (mut etcd, other) = (watches(etcd), watches(other));
     let mut lost = 0;
     let is_excused = other.into_iter().all(|(watch, received)| {
@@ -162,9 +173,7 @@ mod tests {
     #[test]
     fn watches_may_end_with_a_lost_permission_but_miss_nothing() {
         let etcd = "watch 1:\na\nb\nwatch 2:\nc";
-        let success = |text: &str| ResponseText::Success(text.into());
-        let is_excused =
-            |other: &str| known_difference(&success(etcd), &success(&other.replace('!', LOST))).is_some();
+        let is_excused = |other: &str| only_lost_permissions(etcd, &other.replace('!', LOST));
         for other in ["watch 1:\na\n!\nwatch 2:\nc", "watch 1:\n!\nwatch 2:\nc\n!", "!"] {
             assert!(is_excused(other), "{other}");
         }
@@ -175,6 +184,14 @@ mod tests {
             "watch 1:\na\n!\nwatch 2:\nd",
         ] {
             assert!(!is_excused(other), "{other}");
+        }
+    }
+
+    #[test]
+    fn a_difference_without_its_cause_is_not_excused() {
+        let etcd = ResponseText::Success(String::new());
+        for other in ["unknown result or target in compare", "etcdserver: permission not given", LOST] {
+            assert_eq!(known_difference(&[], &etcd, &ResponseText::Failure(other.into())), None);
         }
     }
 

@@ -15,7 +15,7 @@ pub struct Selection {
 impl Selection {
     /// Selects `count` programs, unless one is replayed.
     pub fn new(count: u64) -> Result<Self> {
-        let (seed, program) = (harness::seed()?, harness::variable("QUORATE_PROGRAM")?);
+        let (seed, program) = (harness::seed(), harness::variable("QUORATE_PROGRAM")?);
         let numbers = program.map_or(0..count, |number| number..number + 1);
         Ok(Self { seed, numbers, is_replay: program.is_some() })
     }

@@ -20,7 +20,7 @@ fn small_disk(fixture: &mut Fixture, member: usize, mebibytes: u64) -> Result<(N
 
 /// Overwrites 100 keys with values that do not compress, until the alarm is raised. Returns the number of puts.
 async fn fill(client: &Client) -> Result<usize> {
-    let mut random = Random::new(1, 0);
+    let mut random = Random::new(harness::seed(), 0);
     let value: bytes::Bytes = (0..MIB / 16).flat_map(|_| random.below(u64::MAX).to_le_bytes()).collect();
     let accepted = Cell::new(0);
     let put = async |_, number: usize| {

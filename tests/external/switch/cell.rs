@@ -72,7 +72,8 @@ pub async fn switch(release: &str, security: Security, stop: Stop) -> Result<()>
     .await?;
     for member in &cluster.members {
         let log = member.log_text()?;
-        assert!(!log.contains("CORRUPT") && !log.contains("other data"), "{log}");
+        let signs_of_repair = ["CORRUPT", "other data", "differs from a quorum"];
+        assert!(!signs_of_repair.iter().any(|sign| log.contains(sign)), "{log}");
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ async fn keys_and_users_of_the_v2_api_are_imported() -> Result<()> {
     for number in 0..sized(10, 200) {
         let start = index(&cluster)?;
         for request in
-            draw::program(harness::seed()?, number).iter().filter(|request| request.waits_from.is_none())
+            draw::program(harness::seed(), number).iter().filter(|request| request.waits_from.is_none())
         {
             send(&cluster, request, start)?;
         }
@@ -49,6 +49,8 @@ async fn keys_and_users_of_the_v2_api_are_imported() -> Result<()> {
             .collect::<Result<Vec<_>>>()
     };
     let expected = read(&cluster)?;
+    assert!(expected[..3].iter().all(|response| response.starts_with("200")), "{expected:?}");
+    assert_contains(&expected[0], &["/expiring"]);
     assert!(expected[3].starts_with("401"), "{expected:?}");
     cluster.kill_all()?;
     for member in &mut cluster.members {

@@ -83,7 +83,7 @@ async fn jobs_wait_until_a_key_exists() -> Result<()> {
 #[tokio::test]
 async fn jobs_are_done_in_order_of_priority_and_again_after_a_failure() -> Result<()> {
     let ((count, priorities), (mut cluster, shell)) = (sized((10, 3), (1_000, 100)), start(3).await?);
-    let mut random = Random::new(1, 0);
+    let mut random = Random::new(harness::seed(), 0);
     let mut jobs: Vec<_> = (0..count).map(|job| (random.below(priorities), job)).collect();
     for (priority, job) in &jobs {
         shell.run(&format!("queue push work {job} --priority {priority}")).await?;

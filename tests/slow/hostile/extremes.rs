@@ -36,7 +36,7 @@ const NUMBERS: [i64; 9] = [i64::MIN, -2, -1, 0, 1, 1 << 31, 1 << 32, 9_000_000_0
 #[tokio::test]
 async fn no_accepted_input_ends_a_member() -> Result<()> {
     let mut fixture = Fixture::start(2, &[FAST_LOGINS]).await?;
-    let (mut random, mut accepted, first) = (Random::new(harness::seed()?, 0), 0, &fixture.members[0]);
+    let (mut random, mut accepted, first) = (Random::new(harness::seed(), 0), 0, &fixture.members[0]);
     let requests = REQUESTS.replace("$M", &first.id().await?.to_string()).replace("$U", &first.peer_url());
     for length in LENGTHS.repeat(sized(1, 10)) {
         for (path, template) in requests.lines().filter_map(|line| line.split_once(' ')) {

@@ -118,6 +118,17 @@ async fn a_missing_wal_segment_is_reported_by_name() -> Result<()> {
 
 /// With few descriptors, the state store may open but not be completely readable.
 #[tokio::test]
+async fn a_low_limit_of_open_files_gets_a_clear_error() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &[])?;
+    for limit in [10, 159] {
+        cluster.members[0].wrapper = after_shell(&format!("ulimit -n {limit}"));
+        cluster.members[0].start_failing(&["a member needs at least 160", "ulimit -n"]).await?;
+    }
+    Ok(())
+}
+
+/// The limit is high enough, but the member inherits so many open files that it runs out at each step of its start.
+#[tokio::test]
 async fn a_start_with_too_few_file_descriptors_changes_no_data() -> Result<()> {
     /// Below this range no program starts, above it every member serves.
     const DESCRIPTORS: std::ops::Range<usize> = 10..256;
@@ -129,10 +140,14 @@ async fn a_start_with_too_few_file_descriptors_changes_no_data() -> Result<()> {
         || files::tree(&folder).map(|all| all.into_iter().filter(|path| path.parent() == Some(&folder)));
     let before: Vec<_> = parts()?.collect();
     for limit in DESCRIPTORS.step_by(3) {
-        fixture.member().wrapper = after_shell(&format!("ulimit -n {limit}"));
+        let end = DESCRIPTORS.end;
+        let occupy = format!("for _ in $(seq {}); do exec {{unused}}</dev/null; done", end - limit);
+        fixture.member().wrapper = after_shell(&format!("{occupy}; ulimit -n {end}"));
         fixture.member().spawn()?;
         let serves = fixture.member().wait_ready_or_end().await?;
         fixture.member().kill()?;
+        // tokio panics if it cannot open the descriptors of a runtime.
+        fixture.member().forget_output();
         assert_eq!(parts()?.collect::<Vec<_>>(), before, "with {limit} descriptors, the state was discarded");
         if serves {
             assert!(limit > DESCRIPTORS.start, "no limit was too low");

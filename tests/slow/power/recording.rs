@@ -89,6 +89,10 @@ impl Recording {
             cluster.members[recorded].start().await?;
         }
         acknowledged.extend(self.write(&cluster, workload, MIDDLE_REVISION..end).await?);
+        ensure!(
+            acknowledged.iter().any(|state| state.compact_revision.is_some()),
+            "all compactions have failed"
+        );
         kill(&mut cluster.members[recorded], &supply).await?;
         Ok(fs::write(&self.acknowledged, serde_json::to_vec(&acknowledged)?)?)
     }

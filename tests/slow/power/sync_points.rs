@@ -23,31 +23,31 @@ use quorate_node::{
 };
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
-use std::{fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path};
 use tempfile::TempDir;
 
 /// Number of sync points that the short form visits.
 const SAMPLE: usize = 8;
 /// The workload of the short form ends before this revision.
-const SHORT_END: i64 = 32;
+const SHORT_END: i64 = 42;
 /// The beginning of the error if a cut has lost data, or prevents the start.
 const BROKEN: &str = "the member does not survive a power cut";
 
 /// The long form writes enough to reuse segments of the log, and to replace a journal of fjall.
 #[tokio::test]
-async fn a_founder_survives_a_power_cut_at_each_sync_point() -> Result<()> {
+async fn a_founder_survives_power_cuts_at_its_sync_points() -> Result<()> {
     record_and_cut(Life::Founder, sized(SHORT_END, 300)).await
 }
 
 #[tokio::test]
-async fn an_encrypted_joiner_survives_a_power_cut_at_each_sync_point() -> Result<()> {
+async fn an_encrypted_joiner_survives_power_cuts_at_its_sync_points() -> Result<()> {
     record_and_cut(Life::Joiner, sized(SHORT_END, 60)).await
 }
 
 /// Shows that the other tests can fail, and that a failure replays.
 #[tokio::test]
 async fn a_member_without_syncs_fails_at_the_same_sync_point_twice() -> Result<()> {
-    let (folder, seed) = (TempDir::new()?, harness::seed()?);
+    let (folder, seed) = (TempDir::new()?, harness::seed());
     let recording = Recording::at(folder.path());
     recording.record(Life::UnsyncedFounder, &Workload::new(seed), SHORT_END).await?;
     let failure = || cut(&recording, seed, Points::All).expect_err("no data was lost").to_string();
@@ -58,7 +58,7 @@ async fn a_member_without_syncs_fails_at_the_same_sync_point_twice() -> Result<(
 }
 
 async fn record_and_cut(life: Life, end: i64) -> Result<()> {
-    let seed = harness::seed()?;
+    let seed = harness::seed();
     if let Some(folder) = std::env::var_os("QUORATE_RECORDING") {
         let points = harness::variable("QUORATE_SYNC_POINT")?.map_or(Points::All, Points::One);
         return cut(&Recording::at(Path::new(&folder)), seed, points).map(drop);
@@ -71,7 +71,7 @@ async fn record_and_cut(life: Life, end: i64) -> Result<()> {
     println!("to replay a failure, set QUORATE_RECORDING={} QUORATE_SEED={seed}", folder.display());
     let losses = cut(&recording, seed, sized(Points::Sample, Points::All))?;
     assert!(losses.renames_seen > 0, "some file operations are not observed");
-    assert!(losses.tables_removed >= sized(0, 1), "no cut can have hit the deletion of tables");
+    assert!(losses.tables_removed > 0, "no cut can have hit the deletion of tables");
     Ok(fs::remove_dir_all(folder)?)
 }
 
@@ -79,7 +79,7 @@ async fn record_and_cut(life: Life, end: i64) -> Result<()> {
 #[derive(Clone, Copy, Debug)]
 enum Points {
     All,
-    /// At equal distances.
+    /// At equal distances, and the first one after the deletion of a table.
     Sample,
     One(u64),
 }
@@ -99,7 +99,11 @@ fn cut(recording: &Recording, seed: u64, points: Points) -> Result<Losses> {
     ensure!(first < count, "QUORATE_SYNC_POINT must be below {count}");
     let master_keys = Some(recording.master_keys.as_path()).filter(|path| path.exists());
     let (workload, mut all_losses) = (Workload::new(seed), Losses::default());
-    for point in (first..count).step_by(step).rev() {
+    let mut visited: BTreeSet<_> = (first..count).step_by(step).collect();
+    if let (Points::Sample, Some(removal)) = (points, rewinder.first_table_removal()) {
+        visited.insert(positions.partition_point(|position| *position <= removal));
+    }
+    for point in visited.into_iter().rev() {
         rewinder.rewind(positions[point])?;
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         random.set_stream(point as u64);

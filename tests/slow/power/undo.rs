@@ -143,6 +143,14 @@ struct Note<'a> {
     kept: &'a [u8],
 }
 
+impl Note<'_> {
+    /// Whether the change deletes a table of fjall, whose name is a number.
+    fn removes_table(&self) -> bool {
+        let Kind::Names(changes) = &self.kind else { return false };
+        changes.len() == 1 && changes[0].after == 0 && changes[0].name.iter().all(u8::is_ascii_digit)
+    }
+}
+
 #[derive(Debug)]
 struct Change<'a> {
     directory: Inode,
@@ -438,8 +446,7 @@ fn lose_names(
     for note in notes.iter().rev() {
         let Kind::Names(changes) = &note.kind else { continue };
         losses.renames_seen += u64::from(changes.len() == 2 && changes[1].name == CURRENT.as_bytes());
-        let is_removal = changes.len() == 1 && changes[0].after == 0;
-        losses.tables_removed += u64::from(is_removal && changes[0].name.iter().all(u8::is_ascii_digit));
+        losses.tables_removed += u64::from(note.removes_table());
         let is_durable = changes.iter().any(|change| syncs.has_succeeded(change.directory, note.place));
         if !is_durable && tree.can_undo(changes) && !chance.survives() {
             losses.names += 1;

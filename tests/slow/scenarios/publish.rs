@@ -5,14 +5,14 @@ use super::{
     Scene, beside,
     watch::{Change, Scope, Watch},
 };
-use harness::{load::Until, prelude::*, statistics::Latencies, wait::assert_within};
+use harness::{load::Until, prelude::*, wait::assert_within};
 use std::cell::RefCell;
 use tokio::time::interval;
 
 const TOPIC: &str = "news";
 /// 100 messages per second.
 const PERIOD: Duration = Duration::from_millis(10);
-const DELIVERY_LIMIT: Duration = Duration::from_millis(100);
+const DELIVERY_LIMIT: Duration = Duration::from_secs(1);
 /// Number of changes after which a watcher has missed some: the v2 API keeps the last 1,000 of all keys.
 const LOST_AFTER: usize = 1_500;
 
@@ -50,9 +50,8 @@ async fn subscribers_receive_every_message_once_and_in_order(mut scene: Scene) -
         // The first message shows that all subscribers are connected.
         publish(1).await?;
         publish(messages).await?;
-        let all: Latencies = delays.borrow().iter().flat_map(|delays| &delays[1..]).copied().collect();
-        let slow = Duration::from_secs_f64(all.percentile_ms(99.0) / 1e3);
-        assert_within("99 % of the messages arrive", slow, DELIVERY_LIMIT);
+        let longest = delays.borrow().iter().flat_map(|delays| &delays[1..]).copied().max();
+        assert_within("each message arrives", longest.context("no message has arrived")?, DELIVERY_LIMIT);
 
         let kill = async {
             let goal = 1 + messages + around_kill;

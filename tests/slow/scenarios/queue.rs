@@ -141,7 +141,7 @@ async fn jobs_wait_until_there_are_enough(scene: Scene) -> Result<()> {
 play!(jobs_are_done_in_order_of_priority: v2(V2));
 async fn jobs_are_done_in_order_of_priority(scene: Scene) -> Result<()> {
     let (mut random, producers, consumers) =
-        (Random::new(1, 0), scene.clients(CLIENTS), Consumers::default());
+        (Random::new(harness::seed(), 0), scene.clients(CLIENTS), Consumers::default());
     let mut jobs: Vec<_> =
         (0..sized(100, 1_000)).map(|job| format!("{:05}-{job}", random.below(100_000))).collect();
     let push = async |producer: usize, job: usize| {

@@ -1,4 +1,4 @@
-//! A reliable store: fast first start, steady load, and no acknowledged write lost after all members were
+//! A reliable store: fast first start, many writers, and no acknowledged write lost after all members were
 //! killed.
 
 use super::{Scene, client::Api};
@@ -7,7 +7,6 @@ use std::{collections::BTreeSet, sync::mpsc};
 
 const CLIENTS: usize = 32;
 const VALUE_BYTES: usize = 256;
-const WRITES_PER_SECOND: u64 = 1_000;
 /// Number of acknowledged writes before the kill, and after it.
 const WRITES_AROUND_KILL: u64 = 1_000;
 
@@ -32,16 +31,16 @@ async fn a_new_member_accepts_a_write_over_plain_http(scene: Scene) -> Result<()
     Ok(())
 }
 
-play!(members_accept_a_steady_load);
-async fn members_accept_a_steady_load(scene: Scene) -> Result<()> {
-    let (clients, seconds, value) = (scene.clients(CLIENTS), sized(1, 60), "v".repeat(VALUE_BYTES));
-    let put = async |client: usize, _| clients[client].put(&format!("load/{client}"), &value).await.map(drop);
-    let latencies = load::run(CLIENTS, Until::Elapsed(Duration::from_secs(seconds)), put).await?;
-    let second = Duration::from_secs(1);
-    let pace = second.mul_f64((WRITES_PER_SECOND * seconds) as f64 / latencies.count() as f64);
-    assert_within("1,000 writes are acknowledged", pace, second);
-    let slow = Duration::from_secs_f64(latencies.percentile_ms(99.0) / 1e3);
-    assert_within("99 % of the writes are acknowledged", slow, Duration::from_millis(100));
+play!(members_store_each_write_of_many_clients);
+async fn members_store_each_write_of_many_clients(scene: Scene) -> Result<()> {
+    let clients = scene.clients(CLIENTS);
+    let value = "v".repeat(VALUE_BYTES);
+    let writes = sized(1_000, 10_000);
+    let put =
+        async |client: usize, number| clients[client].put(&format!("load/{number}"), &value).await.map(drop);
+    load::run(CLIENTS, Until::Operations(writes), put).await?;
+    let (stored, _) = scene.client().list("load").await?;
+    assert_eq!(stored.iter().filter(|entry| entry.value == value).count(), writes);
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use futures::{StreamExt as _, future::try_join_all, stream};
 use harness::{
     load::Writer,
     prelude::*,
-    statistics::median,
+    wait::assert_within,
     watcher::{Sequence, Watcher},
 };
 use tonic::{Streaming, transport::Endpoint};
@@ -18,9 +18,10 @@ const STALLED: usize = 200;
 const WINDOW_BYTES: u32 = 65_535;
 const IDLE_STREAMS: usize = 100;
 const IDLE_WATCHES: usize = 100;
-/// Minimum rate of the writers with watches, relative to their rate alone. Only the long form has this limit,
-/// because the short form shares the machine with other tests.
-const RATIO_LEAST: f64 = 0.8;
+/// Maximum time between two acknowledged writes.
+const GAP_LIMIT: Duration = Duration::from_secs(1);
+/// Maximum growth of the leader's memory. The backlogs of the stalled watches are several times as large.
+const GROWTH_MIB_MAX: u64 = 256;
 
 #[tokio::test]
 async fn stalled_late_and_idle_watches_do_not_stop_other_clients() -> Result<()> {
@@ -30,16 +31,9 @@ async fn stalled_late_and_idle_watches_do_not_stop_other_clients() -> Result<()>
     filler.progress(behind as u64).await?;
     filler.stop().await?;
     let writers = write(Writer::new(&cluster.addresses()), Pace::Clients(WRITERS, pause));
-    let rate = || {
-        let writes = writers.take();
-        writes.succeeded().count() as f64 / (writes.to - writes.from).as_secs_f64()
-    };
     let leader = &cluster.members[cluster.leader().await?];
-    let (mut alone, mut during) = (Vec::new(), Vec::new());
-    for _ in 0..rounds {
+    for round in 1..=rounds {
         writers.take();
-        tokio::time::sleep(Duration::from_secs(sized(1, 5))).await;
-        alone.push(rate());
         let (memory, newest, client) =
             (leader.resident_bytes()?, cluster.revision().await?, leader.client.reconnected());
         let mut sequence = Sequence { next: newest - behind + 1 };
@@ -55,22 +49,23 @@ async fn stalled_late_and_idle_watches_do_not_stop_other_clients() -> Result<()>
         while sequence.next <= newest {
             sequence.take(&late.next().await?)?;
         }
-        during.push(rate());
         let growth = leader.resident_bytes()?.saturating_sub(memory) >> 20;
         println!(
             "the late watch caught up in {:?}; the leader's memory grew by {growth} MiB",
             start.elapsed()
         );
+        assert!(growth <= GROWTH_MIB_MAX, "the leader keeps the backlogs in memory");
         drop(late);
         // These are more bytes than the window of a stalled watch allows.
         writers.progress(1_000).await?;
-        if during.len() == rounds {
+        let writes = writers.take();
+        writes.ensure_success()?;
+        assert_within("the next write is acknowledged", writes.longest_gap(), GAP_LIMIT);
+        if round == rounds {
             let check = |(stream, watcher)| assert_own_events(&client, watcher, IDLE_WATCHES, key(stream));
             try_join_all(idle.into_iter().enumerate().map(check)).await?;
         }
     }
-    println!("writes per second: {alone:.0?} alone, {during:.0?} with watches");
-    assert!(median(during) / median(alone) > sized(0.0, RATIO_LEAST));
     Ok(())
 }
 

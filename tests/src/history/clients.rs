@@ -59,7 +59,7 @@ impl RecordedClient {
             recorder: Arc::clone(recorder),
             members: members.iter().map(Client::reconnected).collect(),
             member: number as usize % members.len(),
-            random: Random::new(number.into(), 0),
+            random: Random::new(crate::seed(), number.into()),
             attached: None,
             next_revision: 1,
         }

@@ -146,7 +146,8 @@ async fn a_busy_member_gives_the_transport_fewer_frames_and_chunks() {
             http::Request::post("/etcdserverpb.KV/Range").header("content-type", "application/grpc");
         let Ok(response) = routes.call(request.body(Body::new(Full::new(message))).expect("valid")).await;
         let frames: Vec<_> = response.into_data_stream().map(|frame| frame.expect("data")).collect().await;
-        (frames, kv.range_stream(all()).await.expect("served").into_inner().count().await)
+        let chunks = kv.range_stream(all()).await.expect("served").into_inner();
+        (frames, chunks.map(|chunk| chunk.expect("a chunk")).count().await)
     };
     let ((quiet, quiet_chunks), (busy, busy_chunks)) = (read(0).await, read(10).await);
     assert!(busy.concat() == quiet.concat(), "the responses differ");

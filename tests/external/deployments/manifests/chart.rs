@@ -67,8 +67,11 @@ async fn a_secured_release_scales_heals_and_is_restored() -> Result<()> {
         release.exec(0, &format!("env ETCDCTL_CERT={files}.crt ETCDCTL_KEY={files}.key etcdctl put {key} 1"))
     };
     eventually("a certificate logs in", async || client("web/key").map(drop)).await?;
-    let is_denied = |error: anyhow::Error| format!("{error:#}").contains("permission denied");
-    eventually("other keys are denied", async || Ok(client("other").is_err_and(is_denied))).await
+    eventually("other keys are denied", async || {
+        let error = client("other").expect_err("a forbidden put has succeeded");
+        Ok(format!("{error:#}").contains("permission denied"))
+    })
+    .await
 }
 
 #[tokio::test]

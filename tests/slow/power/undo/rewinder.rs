@@ -35,6 +35,11 @@ impl<'a> Rewinder<'a> {
         syncs.map(|note| note.place).chain([u64::MAX]).collect()
     }
 
+    /// The position in the notes of the first deletion of a table.
+    pub fn first_table_removal(&self) -> Option<u64> {
+        self.notes.iter().find(|note| note.removes_table()).map(|note| note.place)
+    }
+
     /// Undoes all changes from this position on, synced or not.
     pub fn rewind(&mut self, position: u64) -> io::Result<()> {
         while let Some(note) = self.notes.pop_if(|note| note.place >= position) {
