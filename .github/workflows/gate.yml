@@ -16,7 +16,7 @@ concurrency:
 jobs:
   gate:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     container:
       # Tests use Debian 12's packages of etcd 3.4 and Chromium.
       image: rust:bookworm
@@ -27,20 +27,10 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/tools
+      - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
       - if: failure() || cancelled()
         uses: actions/upload-artifact@v4
         with:
           name: gate-${{ github.run_attempt }}
           path: target/ci
-
-  # On a machine of its own, because two cores cannot finish both in 40 minutes.
-  lint:
-    runs-on: ubuntu-latest
-    timeout-minutes: 30
-    container: rust:bookworm
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - run: .ci/run lint

@@ -139,7 +139,7 @@ async fn metrics_have_etcd_types_labels_and_buckets() -> Result<()> {
         .lines()
         .map(serde_json::from_str)
         .collect::<Result<Vec<(String, Shape)>, _>>()?;
-    let update = "to record etcd again: UPDATE_DOCS=1 cargo test --test external metrics_have_etcd_types";
+    let update = "to record etcd again: UPDATE_DOCS=1 cargo test --test heavy metrics_have_etcd_types";
     let common: Vec<_> =
         recorded.iter().filter_map(|(name, shape)| Some((name, served.get(name)?, shape))).collect();
     assert!(common.len() > 50, "only {} metrics are compared; {update}", common.len());

@@ -1,5 +1,5 @@
 //! Claims that hold on etcd 3.7.5 and on Quorate. The test program `members` checks them on Quorate, and
-//! `external` on etcd: each defines [`crate::SERVER`]. `tests/contract.md` lists the claims for every part of
+//! `heavy` on etcd: each defines [`crate::SERVER`]. `tests/contract.md` lists the claims for every part of
 //! the API.
 
 mod auth;

@@ -1,5 +1,5 @@
 //! Unmodified third-party clients: etcd's Go client with its concurrency package while leaders are killed,
-//! and the test suites of clients from npm and PyPI. `nightly/rust_client.rs` has the one from crates.io.
+//! and the test suites of clients from npm and PyPI. `heavy/rust_client.rs` has the one from crates.io.
 
 mod etcd3;
 mod leader_kills;

@@ -1,4 +1,4 @@
-//! Runs the example programs, one for each language with its usual client. `nightly/examples.rs` has the one
+//! Runs the example programs, one for each language with its usual client. `heavy/examples.rs` has the one
 //! in Rust.
 
 mod example;

@@ -5,6 +5,7 @@ mod backup;
 mod clients;
 mod compare;
 mod console;
+mod control_plane;
 mod damage;
 mod deployments;
 mod differential;
@@ -25,12 +26,3 @@ mod tls;
 mod tracing;
 mod v2;
 mod verifier;
-
-// These claims run on etcd here. A failure is a false claim, or a false alarm of the checker.
-#[path = "../members/chaos.rs"]
-mod chaos;
-#[path = "../contract/mod.rs"]
-mod contract;
-
-/// The server on which the claims of the contract are checked.
-const SERVER: harness::cluster::Server = harness::cluster::Server::Etcd;

@@ -1,15 +1,10 @@
-//! Switches clusters of etcd to Quorate in place. `nightly/switch.rs` has all combinations.
+//! Switches clusters of etcd to Quorate in place. `heavy/switch.rs` has all combinations.
 
 mod cell;
 mod rehearsal;
 
 use cell::{Security, Stop, rehearse, switch};
-use harness::{
-    backup, content,
-    namespace::Namespace,
-    prelude::*,
-    users::{self, Access},
-};
+use harness::{backup, content, namespace::Namespace, prelude::*};
 use std::{fs, os::unix::fs::symlink};
 
 #[tokio::test]
@@ -17,10 +12,9 @@ async fn an_idle_etcd_3_4_with_users_continues_as_quorate() -> Result<()> {
     switch("3.4", Security::Users, Stop::Idle).await
 }
 
-/// The database of this release lists promoted learners as learners.
 #[tokio::test]
-async fn etcd_3_5_16_stopped_one_by_one_continues_as_quorate() -> Result<()> {
-    switch("3.5.16", Security::Plain, Stop::OneByOne).await
+async fn etcd_3_7_stopped_one_by_one_continues_as_quorate() -> Result<()> {
+    switch("3.7.5", Security::Plain, Stop::OneByOne).await
 }
 
 #[tokio::test]
@@ -108,42 +102,6 @@ async fn a_diverged_minority_does_not_overwrite_a_member_that_stopped_earlier() 
         Ok(client.value("k").await? + &client.value("late").await? == "right1")
     })
     .await
-}
-
-/// Only etcd's log has the transaction, because its database is written once an hour.
-#[tokio::test]
-async fn a_transaction_that_only_an_old_etcd_permits_is_not_lost() -> Result<()> {
-    let put = |lease, prev_kv| message::op(PutRequest { lease, prev_kv, ..message::put("w", "v") });
-    for (op, is_doubted) in [(put(0, true), true), (put(1, false), true), (put(2, false), false)] {
-        let mut cluster =
-            Cluster::prepare(Server::Etcd, 1, &[users::FAST_LOGINS, "--backend-batch-interval=1h"])?;
-        let member = &mut cluster.members[0];
-        member.binary = programs::etcd_release("3.5.16")?;
-        member.start().await?;
-        let client = &member.client;
-        futures::try_join!(client.grant(1, 3_600), client.grant(2, 3_600))?;
-        client.put(PutRequest { lease: 1, ..message::put("secret", "") }).await?;
-        users::add_role(client, "writer", Access::Write, "w", "").await?;
-        users::add(client, "writer", &["writer"]).await?;
-        users::enable(client).await?;
-        client.login("writer", users::PASSWORD).await?.txn(message::all([op])).await?;
-        member.kill()?;
-        let mut quorate = member.twin();
-        quorate.binary = programs::quorate()?;
-        if is_doubted {
-            quorate.start_failing(&["only some releases", "Start etcd once more"]).await?;
-            // etcd is ready a moment before it handles signals. Until then, SIGTERM kills it.
-            eventually("etcd has stopped cleanly", async || {
-                member.start().await?;
-                member.stop().await?;
-                Ok(member.log_text()?.contains("received signal"))
-            })
-            .await?;
-        }
-        quorate.start().await?;
-        assert_eq!(quorate.client.login("root", users::PASSWORD).await?.value("w").await?, "v");
-    }
-    Ok(())
 }
 
 #[tokio::test]

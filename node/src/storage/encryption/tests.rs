@@ -9,7 +9,7 @@ use std::{
 };
 
 /// If this variable is set, the tests of the log and the state store use encrypted data.
-const ENCRYPTED: &str = "TEST_ENCRYPTED";
+const ENCRYPTED: &str = "QUORATE_ENCRYPTED";
 
 const FIRST: &str = "first BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
 const SECOND: &str = "second CAgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAg=";

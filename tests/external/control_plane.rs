@@ -108,7 +108,14 @@ impl Api {
                     )?;
                     let mut watched: Vec<_> = events.iter().map(|event| version(&event["object"])).collect();
                     watched.sort();
-                    ensure!(watched == objects, "the watch of {kind} differs from their list: {events:?}");
+                    let is_error = |event: &Value| event["type"] == "ERROR";
+                    ensure!(!events.iter().any(is_error), "the watch of {kind} has failed: {events:?}");
+                    // One of the two may be behind. Up to the same revision, they must be equal.
+                    ensure!(
+                        newest(&watched) == newest(&objects),
+                        "the watch or the list of {kind} is behind"
+                    );
+                    assert_eq!(watched, objects, "the watch of {kind} differs from their list");
                 }
                 listed.extend(objects);
             }
@@ -122,6 +129,11 @@ impl Api {
         })
         .await
     }
+}
+
+/// The highest resource version.
+fn newest(objects: &[(String, String)]) -> Option<u64> {
+    objects.iter().filter_map(|(_, version)| version.parse().ok()).max()
 }
 
 fn version(object: &Value) -> (String, String) {

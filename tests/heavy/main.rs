@@ -1,0 +1,17 @@
+//! Tests that the gate does not run: `cargo test --test heavy`. They compile large programs of other projects,
+//! need the machine for themselves, or test only etcd. They need the same programs as `external`.
+
+mod check_perf;
+mod examples;
+mod kubernetes;
+mod rust_client;
+mod switch;
+
+// These claims run on etcd here. A failure is a false claim, or a false alarm of the checker.
+#[path = "../members/chaos.rs"]
+mod chaos;
+#[path = "../contract/mod.rs"]
+mod contract;
+
+/// The server on which the claims of the contract are checked.
+const SERVER: harness::cluster::Server = harness::cluster::Server::Etcd;
