@@ -193,7 +193,7 @@ impl Observer {
 
 #[tokio::test]
 async fn puts_are_served_while_many_leases_expire_together() -> Result<()> {
-    let (leases, ttl_s) = sized((5_000, 15), (100_000, 60));
+    let (leases, ttl_s) = sized((5_000, 30), (100_000, 60));
     let cluster = Cluster::start(Server::tested(), MEMBERS, &[]).await?;
     load::run(256, Until::Operations(leases), async |_, number| {
         Ok(cluster.grant(number as i64 + 1, ttl_s).await.map(drop)?)
