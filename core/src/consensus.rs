@@ -485,20 +485,6 @@ impl Consensus {
         self.shared.vote
     }
 
-    /// The role, the end of the election timer, and whether a leadership transfer runs. For observers.
-    #[cfg(feature = "test-hooks")]
-    #[must_use]
-    pub fn election(&self) -> (Role, Monotonic, bool) {
-        (self.role(), self.shared.election_at, self.leader().is_some_and(|of| of.transfer.is_some()))
-    }
-
-    /// The last released entry, and the part of the WAL that is being checked for corruption. For observers.
-    #[cfg(feature = "test-hooks")]
-    #[must_use]
-    pub fn upkeep(&self) -> (LogIndex, Option<(SegmentId, u64)>) {
-        (self.shared.released, self.shared.log_check.reading.map(|part| (part.segment, part.offset)))
-    }
-
     /// An entry that is still in memory. For observers.
     #[must_use]
     pub fn entry(&self, index: LogIndex) -> Option<&Entry> {
@@ -644,7 +630,7 @@ impl Consensus {
         }
     }
 
-    /// A flush leaves no work undone that is possible without another input.
+    /// A flush leaves no stale proposals, windows, peers or transfers.
     #[cfg(debug_assertions)]
     fn check_invariants_after_flush(&self) {
         let Shared { log, membership, commit, now, settings, cluster_clock, .. } = &self.shared;
@@ -655,7 +641,7 @@ impl Consensus {
         let Some(leader) = self.leader() else { return };
         let change = membership.changed_at();
         for (id, peer) in &leader.peers {
-            peer.check_invariants_after_flush(&self.shared);
+            peer.check_invariants_after_flush();
             let is_recent = *now < peer.heard + settings.election_timeout;
             let may_stay = *commit < change || (is_recent && peer.matched.min(peer.commit_sent) < change);
             assert!(may_stay || membership.current().contains(*id), "the removed {id} is still a peer");

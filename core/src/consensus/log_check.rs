@@ -15,7 +15,7 @@ use bytes::Bytes;
 pub(super) struct LogCheck {
     /// The next position to read.
     next: (SegmentId, u64),
-    pub(super) reading: Option<Location>,
+    reading: Option<Location>,
     due: Monotonic,
     /// The last entry in a corrupt segment or an earlier one.
     damaged: LogIndex,

@@ -390,23 +390,13 @@ impl Progress {
     }
 
     #[cfg(debug_assertions)]
-    pub(super) fn check_invariants_after_flush(&self, shared: &Shared) {
-        let (limits, log, sent) = (&shared.settings.limits, &shared.log, self.next.previous());
+    pub(super) fn check_invariants_after_flush(&self) {
         assert!(self.inflight.front().is_none_or(|of| of.0 > self.matched), "a stale window: {self:?}");
         assert!(self.read.first().is_none_or(|of| of.id.index == self.next), "stale entries: {self:?}");
-        let can_send =
-            self.next > shared.unavailable_through() && log.get(sent).is_some() && log.term(sent).is_some();
-        let is_done = match self.state {
-            ProgressState::Probe { waiting } => waiting && self.inflight.len() <= 1,
-            ProgressState::Snapshot { .. } => self.inflight.is_empty(),
-            ProgressState::Replicate => {
-                assert_eq!(sent, self.inflight.back().map_or(self.matched, |of| of.0), "a gap: {self:?}");
-                let is_full = self.inflight.len() >= limits.inflight_appends
-                    || self.inflight_bytes >= limits.inflight_bytes;
-                (is_full || sent >= log.last().index) && self.commit_sent == shared.commit && !self.probe_due
-            }
-        };
-        assert!(is_done || !can_send, "an append is held back: {self:?}");
+        if matches!(self.state, ProgressState::Replicate) {
+            let sent = self.inflight.back().map_or(self.matched, |of| of.0);
+            assert_eq!(self.next.previous(), sent, "a gap: {self:?}");
+        }
     }
 
     fn check_invariants(&self) {

@@ -334,25 +334,6 @@ impl<R: StateReader> StateHalf<R> {
         self.machine.rot(key, rot)
     }
 
-    /// See [`Machine::is_congested`].
-    #[cfg(feature = "test-hooks")]
-    #[must_use]
-    pub fn is_congested(&self) -> bool {
-        self.machine.is_congested()
-    }
-
-    /// Asserts that a flush has held durable rows back only within the limits.
-    #[cfg(feature = "test-hooks")]
-    pub fn check_flushed(&self, now: Monotonic) {
-        let (Held { batches, bytes, leave_at }, limits) = (&self.held, self.batch_limits);
-        let is_open = self.durable.1 > WriteNumber(0) && !self.is_disk_exhausted;
-        let waits = is_open && batches.front().is_some_and(|batch| batch.2.index <= self.durable.0);
-        let is_timely = now < *leave_at && *leave_at <= now + limits.persist_delay;
-        let may_wait = is_timely && *bytes < limits.persist_bytes && !self.is_congested();
-        assert!(!waits || (may_wait && self.deadline() <= *leave_at), "{bytes} bytes wait for {leave_at:?}");
-        assert!(waits || *leave_at == Monotonic::NEVER, "no rows wait for {leave_at:?}");
-    }
-
     /// See [`Machine::check`].
     pub fn check(&self) {
         self.machine.check();

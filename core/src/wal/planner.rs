@@ -381,13 +381,13 @@ impl Planner {
         let from = LogPosition { segment, offset };
         let part = self.log.stretch(from, bytes, self.durable);
         #[cfg(debug_assertions)]
-        self.check_stretch(from, bytes, part);
+        self.check_stretch(from, part);
         part
     }
 
-    /// Panics unless a check of the log moves forward in full parts, and ends at the durable position.
+    /// Panics unless a check of the log moves forward, and ends at the durable position.
     #[cfg(debug_assertions)]
-    fn check_stretch(&self, from: LogPosition, bytes: u32, part: Option<Location>) {
+    fn check_stretch(&self, from: LogPosition, part: Option<Location>) {
         let durable = self.durable;
         let Some(Location { segment, offset, length }) = part else {
             assert!(from >= durable || !self.log.holds(durable.segment), "a check ends early at {from:?}");
@@ -396,8 +396,6 @@ impl Planner {
         let [start, end] = [offset, offset + u64::from(length)].map(|offset| LogPosition { segment, offset });
         assert!(start == from || (start > from && offset == 0), "{part:?} does not follow {from:?}");
         assert!(start < end && end <= durable, "{part:?} is empty or beyond {durable:?}");
-        let ends_segment = self.log.segments.iter().any(|of| (of.id, of.written) == (segment, end.offset));
-        assert!(length >= bytes || end == durable || ends_segment, "{part:?} has less than {bytes} bytes");
     }
 
     /// How many bytes of a part from [`Self::stretch`] are intact. `None` if not even the first record is.

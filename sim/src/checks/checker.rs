@@ -84,7 +84,7 @@ checkers! {
     Repair: "A member cannot start after it has found damage",
         "A member that finds damage while it runs repairs it, so that it can start again.";
     Effort: "A member did needless work",
-        "Each election, snapshot and turn of a member has a reason.";
+        "No member is in an endless loop, and a healed cluster keeps its leader.";
     Latency: "The cluster was slower than necessary",
         "A write costs one round trip and one sync, and a killed leader is replaced within a bound.";
     Maintenance: "An operator got a wrong response from a healthy cluster",

@@ -2,11 +2,12 @@
 //!
 //! These checks know no faults and excuse none. Each keeps its own record of one process, so a wrong vote or
 //! commit is a violation even if it never does harm.
+//!
+//! A rule here states a promise: safety, the order of durability, a configured limit, or a generous deadline.
+//! It must still hold if `core` changes its batches, pauses or retries.
 
 mod agreement;
 mod backlog;
-mod batching;
-mod campaigns;
 mod elections;
 mod event;
 mod follower;
@@ -19,7 +20,7 @@ mod read_rounds;
 mod requests;
 mod responses;
 mod snapshots;
-mod upkeep;
+mod state_syncs;
 
 use crate::checks::invariants::{Checker, Checks};
 use crate::recording::text::about;
@@ -42,9 +43,7 @@ pub(crate) struct StepChecks {
     removed: BTreeSet<MemberId>,
     has_failed: bool,
     elections: elections::Elections,
-    campaigns: campaigns::Campaigns,
     responses: responses::Responses,
-    upkeep: upkeep::Upkeep,
     leader: Option<(leader::Leader, read_rounds::ReadRounds)>,
     priorities: priorities::Priorities,
     proposals: proposals::Proposals,
@@ -53,7 +52,7 @@ pub(crate) struct StepChecks {
     snapshots: snapshots::Snapshots,
     agreement: agreement::Agreement,
     backlog: backlog::Backlog,
-    batching: batching::Batching,
+    state_syncs: state_syncs::StateSyncs,
     notices: notices::Notices,
 }
 
@@ -64,18 +63,14 @@ impl StepChecks {
         settings: MemberSettings,
         log: &LogHalf,
         view: &View<MemoryStore>,
-        now: Now,
     ) -> Self {
-        let repeat_at = now.monotonic + settings.agreement.repeat;
         Self {
             member,
-            upkeep: upkeep::Upkeep::new(now.monotonic + raft.limits.check_log_every),
             raft,
             settings,
             removed: view.removed().clone(),
             has_failed: false,
             elections: elections::Elections::new(view.applied().index >= log.status().applied),
-            campaigns: campaigns::Campaigns::default(),
             responses: responses::Responses::default(),
             leader: None,
             priorities: priorities::Priorities::default(),
@@ -83,9 +78,9 @@ impl StepChecks {
             requests: requests::Requests::default(),
             publication: publication::Publication::new(view.applied().index),
             snapshots: snapshots::Snapshots::default(),
-            agreement: agreement::Agreement::new(repeat_at),
+            agreement: agreement::Agreement::default(),
             backlog: backlog::Backlog::default(),
-            batching: batching::Batching::new(view.applied().index),
+            state_syncs: state_syncs::StateSyncs::default(),
             notices: notices::Notices::default(),
         }
     }
@@ -130,19 +125,14 @@ impl StepChecks {
             }
         };
         note(Checker::Elections, self.elections.on_step(step));
-        note(Checker::Elections, self.campaigns.on_step(step, self.elections.has_state));
+        note(Checker::Elections, self.priorities.on_step(step));
         note(Checker::Replication, self.responses.on_step(step));
-        let ticks = step.after.leads && self.leader.as_ref().is_some_and(|(leader, _)| leader.ticks(step));
-        let is_idle = self.responses.durable == self.responses.written;
-        note(Checker::Effort, self.upkeep.on_step(step, ticks, is_idle));
         if !step.after.leads {
             if let Some((leader, _)) = self.leader.take() {
                 note(Checker::Elections, leader.on_step_down(step));
             }
             note(Checker::Replication, follower::check(step));
-            note(Checker::Elections, self.priorities.on_follower_step(step));
         } else if let Some((leader, rounds)) = &mut self.leader {
-            note(Checker::Elections, self.priorities.on_leader_step(step, leader));
             note(Checker::Replication, leader.on_step(step));
             note(Checker::ReadSeesCommitted, rounds.on_step(step, leader));
         } else {
@@ -163,7 +153,8 @@ impl StepChecks {
         input: Option<StateInput<MemoryStore>>,
         out: &mut Vec<StateEffect<MemoryStore>>,
     ) {
-        let (is_flush, first, was_due) = (input.is_none(), out.len(), state.deadline() <= now.monotonic);
+        let is_flush = input.is_none();
+        let first = out.len();
         let message = if let Some(StateInput::Log(message)) = &input { Some(message.clone()) } else { None };
         let stored = if let Some(StateInput::Store(done)) = &input { Some(done.clone()) } else { None };
         match input {
@@ -173,7 +164,6 @@ impl StepChecks {
         let step = &StateStep {
             now: now.monotonic,
             is_flush,
-            was_due,
             message: message.as_ref(),
             stored: stored.as_ref(),
             effects: &out[first..],
@@ -185,9 +175,7 @@ impl StepChecks {
         checks.judge(Checker::Replication, self.member, self.snapshots.on_step(step));
         checks.judge(Checker::Digests, self.member, self.agreement.on_step(step));
         if !out.iter().any(|effect| matches!(effect, StateEffect::Fatal(_))) {
-            checks.judge(Checker::Effort, self.member, self.batching.on_step(step));
-            checks.judge(Checker::Digests, self.member, self.agreement.check_scrub(step));
-            checks.judge(Checker::Digests, self.member, self.agreement.check_repetition(step));
+            checks.judge(Checker::StateBehindLog, self.member, self.state_syncs.on_step(step));
         }
     }
 

@@ -196,7 +196,7 @@ impl Simulation {
         let (log, state) =
             member::open(consensus.clone(), settings.clone(), recovered, configuration, machine, now);
         let view = state.view();
-        self.steps.insert(member, StepChecks::new(member, consensus, settings, &log, &view, now));
+        self.steps.insert(member, StepChecks::new(member, consensus, settings, &log, &view));
         let hub = Hub::new(self.world.parameters.hub, Arc::clone(&view), now);
         let backend = SimBackend::new(view, log.status());
         let worker = Worker::new(backend, &self.world.parameters, self.world.schedule.seed, self.world.now);

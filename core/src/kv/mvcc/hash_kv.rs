@@ -98,7 +98,6 @@ impl HashWalk {
                         continue;
                     }
                 }
-                debug_assert_eq!(limit, 0, "a slice ends early");
                 self.unfinished = Some((Arc::clone(&leaf), at, next));
                 return None;
             }

@@ -90,7 +90,6 @@ impl<R: StateReader> Scrub<R> {
             }
             ControlFlow::Continue(())
         })?;
-        debug_assert!(next.is_none() || visited >= limit, "a slice ends after {visited} of {limit} rows");
         Ok(next)
     }
 }

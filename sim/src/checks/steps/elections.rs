@@ -15,7 +15,7 @@ pub(super) struct Elections {
     pre_votes: BTreeSet<(Term, MemberId)>,
     votes: BTreeSet<(Term, MemberId)>,
     leader_heard: Monotonic,
-    pub has_state: bool,
+    has_state: bool,
 }
 
 impl Elections {

@@ -1,8 +1,6 @@
 //! One step of a half, as the checks receive it.
 
-use quorate_core::consensus::{
-    Configuration, Envelope, Message, RaftMessage, Role, Settings, SnapshotMessage,
-};
+use quorate_core::consensus::{Configuration, Envelope, Message, RaftMessage, Settings};
 use quorate_core::member::{
     LogEffect, LogHalf, LogInput, MemberEvent, MemberSettings, StateEffect, StateHalf, StoreDone, ToStateHalf,
 };
@@ -33,8 +31,6 @@ pub(super) struct LogStep<'a> {
 pub(super) struct StateStep<'a> {
     pub now: Monotonic,
     pub is_flush: bool,
-    /// The deadline of the half had passed before the step.
-    pub was_due: bool,
     /// The input, if it is from the log half.
     pub message: Option<&'a ToStateHalf>,
     pub stored: Option<&'a StoreDone<MemoryStore>>,
@@ -53,10 +49,6 @@ pub(super) struct Position {
     pub vote: Option<MemberId>,
     pub leader: Option<MemberId>,
     pub leads: bool,
-    pub role: Role,
-    pub election_at: Monotonic,
-    pub transfers: bool,
-    pub is_alone: bool,
     pub last: LogId,
     pub durable: LogIndex,
     pub commit: LogIndex,
@@ -68,18 +60,13 @@ pub(super) struct Position {
 
 impl Position {
     pub fn of(log: &LogHalf) -> Self {
-        let (status, members) = (log.consensus().status(), log.consensus().configuration());
-        let (role, election_at, transfers) = log.consensus().election();
+        let status = log.consensus().status();
         Self {
             is_open: log.is_open(),
             term: status.term,
             vote: log.consensus().vote(),
             leader: status.leader,
             leads: status.leader == Some(status.member),
-            role,
-            election_at,
-            transfers,
-            is_alone: members.voters.len() == 1 && !members.is_joint() && members.is_voter(status.member),
             last: log.consensus().last(),
             durable: status.durable,
             commit: status.committed,
@@ -88,12 +75,6 @@ impl Position {
             deferred: log.consensus().deferred_proposals(),
             reads: log.backlog().iter().find(|count| count.0 == "pending reads").map_or(0, |count| count.1),
         }
-    }
-}
-
-impl StateStep<'_> {
-    pub fn hears_of_damage(&self) -> bool {
-        matches!(self.message, Some(ToStateHalf::Snapshot { message: SnapshotMessage::Damaged { .. }, .. }))
     }
 }
 

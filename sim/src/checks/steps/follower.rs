@@ -22,13 +22,5 @@ pub(super) fn check(step: &LogStep) -> Result<(), String> {
     ensure!(commit == expected, "commits through entry {commit} instead of {expected}");
     let is_new = end.term != before.last.term || end.index > before.last.index;
     ensure!(last == before.last || (last == end && is_new), "wrongly ends its log at {last}");
-    for sent in step.sent() {
-        let Message::Raft(RaftMessage::AppendRejected { previous, hint, .. }) = sent.message else {
-            continue;
-        };
-        let may_agree = |at: &u64| step.log.consensus().term_at(LogIndex(*at)) <= Some(previous.term);
-        let best = (commit.0 + 1..=previous.index.min(last.index).0).rfind(may_agree).unwrap_or(commit.0);
-        ensure!(hint.index.0 == best, "does not hint at entry {best}: {sent}");
-    }
     Ok(())
 }

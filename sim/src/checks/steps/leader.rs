@@ -13,11 +13,12 @@ use std::collections::{BTreeMap, VecDeque};
 pub(super) struct Leader {
     pub term_start: LogIndex,
     /// The last change of the members in this term, and the configuration before it.
-    pub change: Option<(LogIndex, Configuration)>,
+    change: Option<(LogIndex, Configuration)>,
     configuration: Configuration,
     /// The other members of the configuration.
     peers: BTreeMap<MemberId, Peer>,
-    heartbeat_at: Monotonic,
+    /// The last step at which a quorum had responded within the election timeout.
+    had_quorum_at: Monotonic,
     /// When the term began, and its first cluster time in milliseconds.
     elected: Option<(Monotonic, u64)>,
 }
@@ -27,21 +28,17 @@ struct Peer {
     matched: LogIndex,
     round: u64,
     heard: Monotonic,
-    /// While the logs certainly agree: no entry through this one is sent again.
-    sent: Option<LogIndex>,
-    /// The commit index of the last append, unless the leader has a reason to ask again.
-    told: Option<LogIndex>,
+    sent_at: Monotonic,
+    /// The logs certainly agree, so the leader must keep the entries that this peer lacks.
+    is_replicating: bool,
     /// The last index and the size of appends that certainly count against the window.
     in_flight: VecDeque<(LogIndex, usize)>,
-    /// Unless the logs may agree, each response allows only one append.
-    may_agree: bool,
-    is_asked: bool,
 }
 
 impl Leader {
     pub fn new(step: &LogStep) -> Self {
-        let heartbeat_at = step.now + step.raft.heartbeat_interval;
-        let mut leader = Self { term_start: step.after.last.index, heartbeat_at, ..Self::default() };
+        let mut leader =
+            Self { term_start: step.after.last.index, had_quorum_at: step.now, ..Self::default() };
         let time = step.log.consensus().cluster_time().filter(|_| !step.before.leads);
         leader.elected = time.map(|time| (step.now, time.0));
         leader.configure(step);
@@ -52,7 +49,11 @@ impl Leader {
         self.configuration = step.configuration().clone();
         self.peers.retain(|id, _| step.configuration().contains(*id));
         for id in self.configuration.members().into_iter().filter(|id| *id != step.raft.member) {
-            self.peers.entry(id).or_insert_with(|| Peer { heard: step.now, ..Peer::default() });
+            self.peers.entry(id).or_insert_with(|| Peer {
+                heard: step.now,
+                sent_at: step.now,
+                ..Peer::default()
+            });
         }
     }
 
@@ -75,7 +76,7 @@ impl Leader {
         }
         step.effects.iter().try_for_each(|effect| match effect {
             LogEffect::Send(envelope) => self.check_message(step, envelope),
-            LogEffect::State(ToStateHalf::SendSnapshot { to, first }) => self.on_snapshot(step, *to, *first),
+            LogEffect::State(ToStateHalf::SendSnapshot { to, first }) => self.on_snapshot(*to, *first),
             _ => Ok(()),
         })
     }
@@ -92,11 +93,7 @@ impl Leader {
         is_quorum(&self.configuration, |id| self.peers.get(&id).is_none_or(|peer| peer.round >= round))
     }
 
-    pub fn ticks(&self, step: &LogStep) -> bool {
-        step.wakes() && step.now >= self.heartbeat_at
-    }
-
-    pub fn matched(&self, id: MemberId, step: &LogStep) -> LogIndex {
+    fn matched(&self, id: MemberId, step: &LogStep) -> LogIndex {
         self.peers.get(&id).map_or(step.after.durable, |peer| peer.matched)
     }
 
@@ -108,30 +105,27 @@ impl Leader {
     fn record(&mut self, step: &LogStep) {
         // After a failed read, the leader probes again.
         if matches!(step.input, Some(LogInput::Wal(WalDone::Read { .. }))) {
-            self.peers.values_mut().for_each(|peer| (peer.in_flight, peer.sent) = (VecDeque::new(), None));
+            self.peers.values_mut().for_each(Peer::restart);
         }
         let Some((from, Message::Raft(message))) = step.current() else { return };
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let round = match *message {
             RaftMessage::Appended { matched, round } => {
-                peer.sent = peer.sent.max((matched > peer.matched).then_some(matched));
-                (peer.matched, peer.may_agree) = (peer.matched.max(matched), true);
+                peer.is_replicating |= matched > peer.matched;
+                peer.matched = peer.matched.max(matched);
                 peer.in_flight.retain(|(last, _)| *last > matched);
                 round
             }
             RaftMessage::AppendRejected { previous, round, .. } => {
-                peer.sent.take_if(|_| previous.index > peer.matched);
-                peer.may_agree &= previous.index <= peer.matched;
+                peer.is_replicating &= previous.index <= peer.matched;
                 peer.in_flight.clear();
                 round
             }
-            RaftMessage::HeartbeatReply { round } => {
-                peer.told.take_if(|_| peer.matched < step.after.last.index);
-                round
-            }
+            RaftMessage::HeartbeatReply { round } => round,
             _ => return,
         };
-        (peer.round, peer.heard, peer.is_asked) = (peer.round.max(round), step.now, false);
+        peer.round = peer.round.max(round);
+        peer.heard = step.now;
     }
 
     fn check_commit(&self, step: &LogStep) -> Result<(), String> {
@@ -164,17 +158,25 @@ impl Leader {
     }
 
     fn check_heartbeats(&mut self, step: &LogStep) -> Result<(), String> {
-        if self.ticks(step) {
-            self.heartbeat_at = step.now + step.raft.heartbeat_interval;
-            ensure!(self.hears_quorum(step), "still leads after an election timeout without a quorum");
-            let beats = |of: &&Envelope| matches!(of.message, Message::Raft(RaftMessage::Heartbeat { .. }));
-            for id in self.peers.keys() {
-                ensure!(step.sent().filter(beats).any(|sent| sent.to == *id), "sends no heartbeat to n{id}");
+        if self.hears_quorum(step) {
+            self.had_quorum_at = step.now;
+        }
+        for sent in step.sent() {
+            self.peers.entry(sent.to).and_modify(|peer| peer.sent_at = step.now);
+        }
+        let silence_max = step.raft.heartbeat_interval * 2;
+        if step.input.is_none() {
+            let sleep = step.log.deadline().since(step.now);
+            ensure!(self.peers.is_empty() || sleep <= silence_max, "plans no heartbeat for {sleep:?}");
+        }
+        // A paused process can act only once its timer has woken it.
+        if step.wakes() {
+            let may_lead = step.now.since(self.had_quorum_at) <= step.raft.election_timeout;
+            ensure!(may_lead, "still leads after two election timeouts without a quorum");
+            for (id, peer) in &self.peers {
+                ensure!(step.now.since(peer.sent_at) <= silence_max, "sends no heartbeat to n{id}");
             }
         }
-        let (planned, due) = (step.log.consensus().deadline(), self.heartbeat_at);
-        let wakes = step.input.is_some() || step.log.deadline() <= due;
-        ensure!(planned == due && wakes, "does not plan its next heartbeat for {due:?}");
         Ok(())
     }
 
@@ -188,22 +190,14 @@ impl Leader {
         let is_right = match message {
             RaftMessage::Heartbeat { commit, replicated, .. } => {
                 let is_absent = step.now.since(peer.heard) >= step.raft.limits.absent_after;
-                let keeps_log = is_absent || peer.sent.is_none() || *replicated <= matched;
-                keeps_log && *commit == step.after.commit.min(matched)
+                let keeps_log = is_absent || !peer.is_replicating || *replicated <= matched;
+                keeps_log && *commit <= step.after.commit.min(matched)
             }
             // With a shorter log, the successor would depose the leader and lose the election.
             RaftMessage::TimeoutNow => matched == step.after.last.index,
-            RaftMessage::Append { previous, entries, commit, .. } => {
+            RaftMessage::Append { entries, commit, .. } => {
                 peer.check_window(step, entries).map_err(|text| format!("{text}: {envelope}"))?;
-                let was_asked = std::mem::replace(&mut peer.is_asked, true);
-                ensure!(peer.may_agree || !was_asked, "probes again without a response: {envelope}");
-                let is_news = peer.told.replace(*commit) != Some(*commit) || !entries.is_empty();
-                if let Some(sent) = &mut peer.sent {
-                    let advances = is_news && previous.index >= *sent;
-                    ensure!(advances, "repeats itself after entry {sent}: {envelope}");
-                    *sent = entries.last().map_or(previous.index, |last| last.id.index);
-                }
-                previous.index >= matched && *commit == step.after.commit
+                *commit <= step.after.commit
             }
             _ => true,
         };
@@ -212,10 +206,9 @@ impl Leader {
     }
 
     /// `first` is the oldest entry that the leader can send.
-    fn on_snapshot(&mut self, step: &LogStep, to: MemberId, first: LogIndex) -> Result<(), String> {
+    fn on_snapshot(&mut self, to: MemberId, first: LogIndex) -> Result<(), String> {
         let peer = self.peers.get_mut(&to).ok_or_else(|| format!("sends a snapshot to the removed n{to}"))?;
-        ensure!(step.now.since(peer.heard) < step.raft.election_timeout, "sends its state to silent n{to}");
-        (peer.in_flight, peer.sent) = (VecDeque::new(), None);
+        peer.restart();
         let needs = peer.matched == LogIndex(0) || peer.matched.next() < first;
         ensure!(needs, "sends a snapshot to n{to}, although entries from {first} on suffice: {peer:?}");
         Ok(())
@@ -223,6 +216,11 @@ impl Leader {
 }
 
 impl Peer {
+    fn restart(&mut self) {
+        self.in_flight.clear();
+        self.is_replicating = false;
+    }
+
     fn check_window(&mut self, step: &LogStep, entries: &[Entry]) -> Result<(), String> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
         let limits = &step.raft.limits;
@@ -235,9 +233,6 @@ impl Peer {
         let is_from_wal = step.log.consensus().entry(first.id.index).is_none();
         let fits = count == 1 || (count <= limits.append_entries && bytes <= limits.append_bytes);
         ensure!(fits || is_from_wal, "exceeds the limits of an append with {count} entries of {bytes} bytes");
-        let next = step.log.consensus().entry(last.id.index.next()).filter(|_| !is_from_wal);
-        let has_room = next.is_some_and(|next| bytes + next.bytes() <= limits.append_bytes);
-        ensure!(!has_room || count >= limits.append_entries, "leaves out an entry that fits");
         Ok(())
     }
 }

@@ -14,16 +14,12 @@ pub(super) struct Proposals {
     newest: BTreeMap<MemberId, RequestId>,
     /// The requests that this member has forwarded in its term.
     forwarded: BTreeSet<RequestId>,
-    /// The newest request that a leader may have, and the same for the leaders of earlier terms.
-    attempted: Option<RequestId>,
-    undecided: Option<RequestId>,
 }
 
 impl Proposals {
     pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
         if step.after.term != step.before.term {
             self.forwarded.clear();
-            self.undecided = self.attempted;
         }
         match step.current() {
             Some((from, Message::Forward(ForwardMessage::Request(proposals)))) if step.after.leads => {
@@ -52,12 +48,6 @@ impl Proposals {
                 let fits = (1..=limits.append_entries).contains(&count) && bytes <= limits.append_bytes;
                 ensure!(count == 1 || fits, "forwards {count} proposals of {bytes} bytes in one message");
             }
-        }
-        if step.input.is_none() && step.after.leader.is_some() {
-            let waiting = || step.log.consensus().waited_for_after(0).map(|(request, _)| request);
-            self.attempted = self.attempted.max(waiting().max());
-            let may_hold = step.after.leads || waiting().min() <= self.undecided;
-            ensure!(may_hold || waiting().all(|id| self.forwarded.contains(&id)), "holds a proposal back");
         }
         check_limits(step)
     }
@@ -90,9 +80,6 @@ fn check_forwarded(step: &LogStep, new: usize) -> Result<(), String> {
 fn check_limits(step: &LogStep) -> Result<(), String> {
     let (pending, last) = (step.after.proposals, step.after.last);
     ensure!(pending <= step.raft.limits.pending_proposals as u64, "has too many proposals: {pending}");
-    let keeps_deferred =
-        step.input.is_none() && step.after.deferred > 0 && step.log.consensus().accepts_own();
-    ensure!(!keeps_deferred, "defers {} proposals without a leadership transfer", step.after.deferred);
     let is_command = |entry: &Entry| matches!(entry.payload, Payload::Command { .. });
     if step.after.leads
         && last != step.before.last

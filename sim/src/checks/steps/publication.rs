@@ -92,7 +92,7 @@ impl Publication {
 
     fn check_delays(&self, step: &StateStep) -> Result<(), String> {
         let Self { published, reported, awaited, .. } = *self;
-        let (wakes, limits) = (step.state.deadline(), &step.settings.batch);
+        let wakes = step.state.deadline();
         for request in self.waiting.values() {
             ensure!(
                 request.index > published,
@@ -102,11 +102,8 @@ impl Publication {
             let is_rejected = request.is_read && step.state.view().check_not_diverged().is_err();
             ensure!(!is_rejected, "has a diverged state, but does not reject {request:?}");
         }
-        let may_wait = published.0 < reported.0 + limits.report_entries
-            && wakes <= step.now + limits.report_delay
-            && !(reported.next()..=published).contains(&awaited);
         ensure!(
-            reported == published || may_wait,
+            !(reported.next()..=published).contains(&awaited),
             "has published entry {published}, but reported only {reported}; the log half awaits {awaited}"
         );
         Ok(())

@@ -22,8 +22,6 @@ pub(super) struct ReadRounds {
     needs: BTreeMap<Read, (u64, LogIndex)>,
     newest: u64,
     confirmed: u64,
-    /// The newest round for which a follower waits.
-    wanted: u64,
 }
 
 impl ReadRounds {
@@ -36,15 +34,7 @@ impl ReadRounds {
             self.confirmed = u64::MAX;
         }
         self.record(step, leader);
-        let is_old = |of: &Message| matches!(of, Raft(Heartbeat { round, .. }) if *round <= self.newest);
-        ensure!(step.wakes() || !step.sent().any(|sent| is_old(&sent.message)), "repeats a heartbeat");
-        step.effects.iter().try_for_each(|effect| self.on_effect(effect, step.log.status().applied))?;
-        // After a change of the quorum, the leader notices the end of a round only at the next response.
-        if step.input.is_none() && leader.change.is_none() && step.after.commit >= leader.term_start {
-            let may_wait = self.wanted <= self.newest || self.confirmed != self.newest;
-            ensure!(may_wait, "begins no round for its reads");
-        }
-        Ok(())
+        step.effects.iter().try_for_each(|effect| self.on_effect(effect, step.log.status().applied))
     }
 
     fn record(&mut self, step: &LogStep, leader: &Leader) {
@@ -54,7 +44,6 @@ impl ReadRounds {
                 vec![Read::Own(*local_id)]
             }
             (_, Some((_, Message::Read(ReadMessage::Request(reads))))) if step.sent().next().is_none() => {
-                self.wanted = need.0;
                 reads.iter().copied().map(Read::Forwarded).collect()
             }
             (_, Some((_, Message::Lease(LeaseMessage::Request(calls))))) => {

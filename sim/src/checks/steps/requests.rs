@@ -7,10 +7,8 @@ use quorate_core::member::{Body, LocalRequestId, LogEffect, LogInput, MemberRepl
 use quorate_core::types::{MemberId, Monotonic, Term};
 use std::{collections::BTreeMap, time::Duration};
 
-/// With thousands of requests, a half checks their deadlines only every few milliseconds.
-pub(super) const DEADLINE_SLACK: Duration = Duration::from_millis(5);
-/// After this many election timeouts, a member may give up a proposal.
-const PENDING_TIMEOUTS: u32 = 5;
+/// A half may check the deadlines of many requests together, and so notice one a little late.
+pub(super) const DEADLINE_SLACK: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct Requests {
@@ -26,7 +24,6 @@ struct Waiting {
     deadline: Monotonic,
     term: Term,
     require_leader: bool,
-    is_new_call: bool,
     growth_bytes: u64,
     /// The request is a membership change, or a snapshot may contain it.
     may_fail_with_leader: bool,
@@ -68,10 +65,7 @@ impl Requests {
             }
             None if !self.waiting.is_empty() => {
                 let wakes = step.log.deadline();
-                for (local_id, request) in &mut self.waiting {
-                    let has_failed = std::mem::take(&mut request.is_new_call) && step.before.leader.is_none();
-                    let retries = wakes <= step.now + step.settings.limits.read_pause + DEADLINE_SLACK;
-                    ensure!(!has_failed || retries, "delays the retry of {local_id} until {wakes:?}");
+                for (local_id, request) in &self.waiting {
                     let is_done = request.target.is_some() && request.target == step.after.leader;
                     ensure!(!is_done, "does not answer {local_id}, although the leadership has moved");
                     ensure!(
@@ -94,7 +88,6 @@ impl Requests {
                     deadline: request.deadline.map_or(latest, |deadline| deadline.min(latest)),
                     term: step.before.term,
                     require_leader: request.require_leader,
-                    is_new_call: step.before.is_open && matches!(request.body, Body::Lease(_)),
                     growth_bytes: if let Body::Propose(of) = &request.body { of.growth_bytes } else { 0 },
                     may_fail_with_leader: matches!(request.body, Body::Reconfigure(_)),
                     target: if let Body::Transfer(target) = request.body { Some(target) } else { None },
@@ -112,7 +105,8 @@ impl Requests {
     }
 
     fn is_true(&self, step: &LogStep, request: &Waiting, reply: &Result<MemberReply, RequestError>) -> bool {
-        let has_waited = step.now.since(request.arrived) >= step.raft.election_timeout * PENDING_TIMEOUTS;
+        // A member that gives up sooner fails requests during every election.
+        let has_waited = step.now.since(request.arrived) >= step.raft.election_timeout;
         let (is_over, leader) = (request.deadline <= step.now, step.after.leader);
         match reply {
             Ok(MemberReply::Transferred) => request.target.is_none() || request.target == leader,

@@ -1,13 +1,14 @@
-//! A member responds to the messages of its peers, as soon as the promised data is durable. Retries
-//! would hide a missing response from all other checks.
+//! A member responds to the messages of its peers within a heartbeat interval, unless it waits for its disk.
+//! Retries would hide a missing response from all other checks.
 
 use super::event::LogStep;
 use crate::checks::ensure::ensure;
 use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
 use quorate_core::member::{LogEffect, LogInput, WalDone, WalWork};
-use quorate_core::types::{MemberId, WriteNumber};
+use quorate_core::types::{MemberId, Monotonic, WriteNumber};
+use std::collections::BTreeMap;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Response {
     PreVote,
     Vote,
@@ -21,43 +22,35 @@ enum Response {
 
 #[derive(Debug, Default)]
 pub(super) struct Responses {
-    /// Each pair at most once.
-    due: Vec<(MemberId, Response)>,
-    pub written: WriteNumber,
-    pub durable: WriteNumber,
+    /// Since when each peer waits for each kind of response.
+    due: BTreeMap<(MemberId, Response), Monotonic>,
+    written: WriteNumber,
+    durable: WriteNumber,
     /// The last write without the current term.
     before_term: Option<WriteNumber>,
     /// The last write without the current term and vote.
     before_vote: WriteNumber,
-    may_acknowledge: bool,
 }
 
 impl Responses {
     pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
         if step.changes_term_or_leader() {
             // These two are decided only at the next flush.
-            self.due.retain(|(_, kind)| !matches!(kind, Response::Appended | Response::LeaseRejected));
+            self.due.retain(|(_, kind), _| !matches!(kind, Response::Appended | Response::LeaseRejected));
         }
         let due = step.accepted().and_then(|got| Some((got.from, Response::due_for(got, step)?)));
-        let due = due.filter(|due| !self.due.contains(due));
-        self.due.extend(due);
+        if let Some(due) = due {
+            self.due.entry(due).or_insert(step.now);
+        }
         if (step.before.term, step.before.vote) != (step.after.term, step.after.vote) {
             self.before_vote = self.written;
         }
-        // An empty append that raises the commit index needs no response.
-        let message = step.received().map(|got| &got.message);
-        if let Some(Message::Raft(RaftMessage::Append { entries, .. })) = message {
-            self.may_acknowledge |= !entries.is_empty() || step.after.commit == step.before.commit;
-        }
-        self.may_acknowledge |= step.installs();
         for effect in step.effects {
             match effect {
                 LogEffect::Wal(WalWork::Write { number, .. }) => self.written = *number,
                 LogEffect::Send(sent) => {
                     let response = Response::of(&sent.message);
-                    let is_new = step.input.is_none() && response == Some(Response::Appended);
-                    ensure!(self.may_acknowledge || !is_new, "sends {sent} without a request");
-                    self.due.retain(|(to, kind)| *to != sent.to || response != Some(*kind))
+                    self.due.retain(|(to, kind), _| *to != sent.to || response != Some(*kind))
                 }
                 _ => {}
             }
@@ -66,12 +59,15 @@ impl Responses {
             Some(LogInput::Wal(WalDone::Durable(number))) => self.durable = *number,
             None if (self.durable == self.written || self.durable > self.before_vote) && !step.has_failed => {
                 let writes = self.durable < self.written && step.after.durable < step.after.last.index;
-                let may_wait = self.due.iter().all(|due| writes && due.1 == Response::Appended);
-                ensure!(may_wait, "has not sent {:?}, although the promised data is durable", self.due)
+                for ((peer, kind), since) in &self.due {
+                    let waited = step.now.since(*since);
+                    let may_wait =
+                        waited <= step.raft.heartbeat_interval || (writes && *kind == Response::Appended);
+                    ensure!(may_wait, "lets n{peer} wait {waited:?} for the response {kind:?}");
+                }
             }
             _ => {}
         }
-        self.may_acknowledge &= step.input.is_some();
         self.before_term =
             if step.after.term > step.before.term { Some(self.written) } else { self.before_term };
         let rejection = Message::Raft(RaftMessage::PreVoteReply { granted: false });

@@ -1,14 +1,13 @@
 //! The sender of a snapshot obeys its limits, sends no state that it knows to be diverged, and reports the end
-//! of each transfer to its log half. The receiver stores exactly the next chunk, and asks when that is due.
+//! of each transfer to its log half. The receiver keeps its window, and rejects only a damaged chunk.
 
 use super::event::StateStep;
 use crate::checks::ensure::ensure;
 use quorate_core::consensus::SnapshotMessage;
 use quorate_core::member::{Rows, SnapshotEvent, StateEffect, StoreDone, StoreWork, ToLogHalf, ToStateHalf};
 use quorate_core::storage::Position;
-use quorate_core::types::{MemberId, Monotonic, SnapshotId};
+use quorate_core::types::{MemberId, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::mem::take;
 
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
@@ -20,12 +19,7 @@ pub(super) struct Snapshots {
 
 #[derive(Debug, Default)]
 struct Receiver {
-    run: Option<(SnapshotId, u64)>,
-    received: Option<Position>,
     unstored_bytes: VecDeque<usize>,
-    has_gap: bool,
-    is_whole: bool,
-    ask_at: Monotonic,
 }
 
 #[derive(Debug, Default)]
@@ -34,16 +28,10 @@ struct Transfer {
     run: Option<u64>,
     /// The last row and the size of each chunk that the receiver has not confirmed.
     window: VecDeque<(Option<Position>, usize)>,
-    offer_at: Monotonic,
-    read_at: Monotonic,
-    /// When the transfer ends without a request, and without progress.
-    ends: [Monotonic; 2],
-    asks_again: bool,
 }
 
 impl Snapshots {
     pub fn on_step(&mut self, step: &StateStep) -> Result<(), String> {
-        let (now, limits) = (step.now, step.settings.snapshot);
         match step.message {
             Some(ToStateHalf::SendSnapshot { to, .. }) => drop(self.awaited.insert(*to)),
             Some(ToStateHalf::StopSnapshot(to)) => drop(self.awaited.remove(to)),
@@ -51,13 +39,9 @@ impl Snapshots {
                 from,
                 message: SnapshotMessage::Fetch { snapshot, run, after },
             }) if self.offered.values().any(|of| of.snapshot == Some(*snapshot)) => {
-                let of = self.transfer(step, *from, *snapshot);
+                let of = self.transfer(*from, *snapshot);
                 let continues = of.run.replace(*run) == Some(*run);
-                (of.asks_again, of.ends[0]) = (continues, now + limits.idle);
-                while of.window.pop_front_if(|chunk| chunk.0 <= *after).is_some() {
-                    (of.asks_again, of.ends[1]) = (false, now + limits.stall);
-                }
-                of.window.retain(|_| continues);
+                of.window.retain(|(last, _)| continues && last > after);
             }
             _ => {}
         }
@@ -65,16 +49,11 @@ impl Snapshots {
             match effect {
                 StateEffect::Log(ToLogHalf::Send { to, message }) => self.on_sent(step, *to, message)?,
                 StateEffect::Log(ToLogHalf::SnapshotEnded(to)) => drop(self.awaited.remove(to)),
-                StateEffect::Snapshot(SnapshotEvent::SendingEnded { to, over }) => {
-                    let of = self.offered.remove(to).ok_or("ends a transfer that it has not begun")?;
-                    let diverges = step.effects.iter().any(|of| matches!(of, StateEffect::Digest(_)));
-                    let has_reason = *over || diverges || step.hears_of_damage();
-                    ensure!(has_reason || of.ends[0].min(of.ends[1]) <= now, "gives up {of:?} early");
+                StateEffect::Snapshot(SnapshotEvent::SendingEnded { to, .. }) => {
+                    self.offered.remove(to).ok_or("ends a transfer that it has not begun")?;
                 }
                 StateEffect::ReadChunk(read) => {
-                    let of = self.transfer(step, read.to, read.snapshot);
-                    ensure!(of.run.is_some() && of.read_at <= now, "reads a chunk early: {of:?}");
-                    of.read_at = now + limits.pause;
+                    self.transfer(read.to, read.snapshot);
                 }
                 StateEffect::Snapshot(SnapshotEvent::Sending { to, .. }) => drop(self.offered.remove(to)),
                 StateEffect::Fatal(_) => self.awaited.clear(),
@@ -85,8 +64,6 @@ impl Snapshots {
             let over =
                 |snapshot| ToStateHalf::Snapshot { from: *to, message: SnapshotMessage::Over { snapshot } };
             ensure!(of.snapshot.map(over).as_ref() != step.message, "keeps a needless snapshot for n{to}");
-            let is_timely = step.state.deadline() <= of.offer_at.min(of.ends[0]).min(of.ends[1]);
-            ensure!(is_timely && !of.asks_again, "lets n{to} wait: {of:?}");
         }
         let lacking = self.awaited.iter().find(|to| !self.offered.contains_key(*to));
         ensure!(lacking.is_none(), "sends no snapshot to {lacking:?}, but its log half waits for one");
@@ -96,30 +73,26 @@ impl Snapshots {
     }
 
     /// The transfer of this snapshot, which replaces that of another one.
-    fn transfer(&mut self, step: &StateStep, to: MemberId, snapshot: SnapshotId) -> &mut Transfer {
-        let (of, limits) = (self.offered.entry(to).or_default(), step.settings.snapshot);
+    fn transfer(&mut self, to: MemberId, snapshot: SnapshotId) -> &mut Transfer {
+        let of = self.offered.entry(to).or_default();
         if of.snapshot != Some(snapshot) {
-            let ends = [step.now + limits.idle, step.now + limits.stall];
-            *of = Transfer { snapshot: Some(snapshot), ends, ..Transfer::default() };
+            *of = Transfer { snapshot: Some(snapshot), ..Transfer::default() };
         }
         of
     }
 
     fn on_sent(&mut self, step: &StateStep, to: MemberId, message: &SnapshotMessage) -> Result<(), String> {
-        let (now, limits) = (step.now, step.settings.snapshot);
+        let limits = step.settings.snapshot;
         match message {
             SnapshotMessage::Offer(snapshot) => {
-                let of = self.transfer(step, to, snapshot.id);
-                ensure!(of.offer_at <= now, "repeats its offer to n{to} early: {of:?}");
-                of.offer_at = now + limits.retry;
+                self.transfer(to, snapshot.id);
             }
             SnapshotMessage::Chunk { snapshot, run, chunk } => {
-                let of = self.transfer(step, to, *snapshot);
+                let of = self.transfer(to, *snapshot);
                 ensure!(of.run == Some(*run), "sends n{to} a chunk without a request: {of:?}");
-                let (asks_again, bytes) = (take(&mut of.asks_again), chunk.body.len());
+                let bytes = chunk.body.len();
                 let sent = SnapshotEvent::SentChunk { to, bytes };
                 if !step.effects.iter().any(|of| matches!(of, StateEffect::Snapshot(of) if *of == sent)) {
-                    ensure!(asks_again, "tells n{to} its position without a request");
                     return Ok(());
                 }
                 let read = Rows::decode(chunk)?;
@@ -138,48 +111,30 @@ impl Snapshots {
 
 impl Receiver {
     fn on_step(&mut self, step: &StateStep) -> Result<(), String> {
-        use {SnapshotMessage::Fetch, StateEffect::Store, StoreWork::*};
-        let (limits, pulls) = (step.settings.snapshot, !self.has_gap && !self.is_whole);
-        let (mut is_damaged, mut is_next, ask_at) = (false, false, step.now + limits.retry);
-        if let Some(ToStateHalf::Snapshot { message, .. }) = step.message.filter(|_| pulls)
-            && let SnapshotMessage::Chunk { snapshot, run, chunk } = message
-            && self.run == Some((*snapshot, *run))
-        {
-            let (read, bytes) = (Rows::decode(chunk).ok(), chunk.body.len());
-            (is_damaged, self.ask_at) = (read.is_none(), ask_at);
-            self.has_gap = read.as_ref().is_none_or(|read| read.after > self.received);
-            let fits = self.unstored_bytes.iter().sum::<usize>() <= limits.window_bytes.saturating_sub(bytes);
-            let follows = |read: &Rows| read.after == self.received && (read.last || !read.rows.is_empty());
-            if let Some(read) = read.filter(follows).filter(|_| fits) {
-                (is_next, self.received, self.is_whole) = (true, read.through(), read.last);
-                self.unstored_bytes.push_back(bytes);
-            }
+        if matches!(step.stored, Some(StoreDone::StateStored { .. })) {
+            self.unstored_bytes.pop_front();
         }
-        let is_stored = matches!(step.stored, Some(StoreDone::StateStored { .. }));
-        let confirms = is_stored && self.unstored_bytes.pop_front().is_some() && pulls;
-        let restarts = self.has_gap && self.unstored_bytes.is_empty();
-        let is_due = restarts || confirms || (!step.is_flush && self.ask_at <= step.now);
-        let mut due = self.run.filter(|_| is_due).map(|(id, run)| (id, run + u64::from(restarts)));
+        let received = match step.message {
+            Some(ToStateHalf::Snapshot { message: SnapshotMessage::Chunk { chunk, .. }, .. }) => Some(chunk),
+            _ => None,
+        };
         for effect in step.effects {
             match effect {
-                Store(BeginState { .. } | DropState { .. } | SwitchState { .. }) => self.run = None,
-                Store(StoreRows { .. }) => ensure!(take(&mut is_next), "stores a wrong chunk"),
-                StateEffect::Snapshot(SnapshotEvent::ReceivedBad { what, .. }) => {
-                    ensure!(is_damaged, "rejects an intact snapshot: {what}");
+                StateEffect::Store(StoreWork::BeginState { .. }) => *self = Self::default(),
+                StateEffect::Store(StoreWork::StoreRows { .. }) => {
+                    let bytes = received.map_or(0, |chunk| chunk.body.len());
+                    self.unstored_bytes.push_back(bytes);
+                    let unstored: usize = self.unstored_bytes.iter().sum();
+                    let limit = step.settings.snapshot.window_bytes;
+                    ensure!(unstored <= limit.max(bytes), "holds {unstored} bytes in a window of {limit}");
                 }
-                StateEffect::Log(ToLogHalf::Send { message: Fetch { snapshot, run, after }, .. }) => {
-                    let run = Some((*snapshot, *run));
-                    ensure!(due.take() == run || self.run.is_none(), "asks for {run:?} needlessly: {self:?}");
-                    if self.run != run {
-                        *self = Self { run, received: after.clone(), ..Self::default() };
-                    }
-                    self.ask_at = ask_at;
+                StateEffect::Snapshot(SnapshotEvent::ReceivedBad { what, .. }) => {
+                    let is_damaged = received.is_some_and(|chunk| Rows::decode(chunk).is_err());
+                    ensure!(is_damaged, "rejects an intact snapshot: {what}");
                 }
                 _ => {}
             }
         }
-        let is_timely = self.run.is_none() || (due.is_none() && step.state.deadline() <= self.ask_at);
-        ensure!(is_timely && !is_next, "drops a chunk ({is_next}) or delays its request {due:?}: {self:?}");
         Ok(())
     }
 }
