@@ -8,6 +8,7 @@ import contextlib
 import copy
 import io
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -17,8 +18,9 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 import verify
 
-# A mutant must show a wrong response or watch event within this many seeds.
-SEEDS_MAX = 40
+BASE_SEED = int(os.environ.get("QUORATE_SEED", "1"))
+# A test that needs a certain history searches these seeds for it.
+SEEDS = [str(BASE_SEED * 1_000_000 + offset) for offset in range(100)]
 
 
 def export(*arguments):
@@ -26,7 +28,7 @@ def export(*arguments):
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory, "history.jsonl")
         subprocess.run([SIM, "--export", file, *arguments], capture_output=True, check=False)
-        return [json.loads(line) for line in file.read_bytes().splitlines()] 
+        return [json.loads(line) for line in file.read_bytes().splitlines()]
 
 
 def is_rejected(lines):
@@ -42,7 +44,7 @@ class TamperedHistories(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        lines = export("--seed", "7")
+        lines = export("--seed", SEEDS[0])
         header = lines[0]["History"]
         cls.valid = lines[: 1 + header["records"] + header["entries"]]
 
@@ -118,11 +120,11 @@ class TamperedHistories(unittest.TestCase):
 
 class RealHistories(unittest.TestCase):
     def test_correct_runs_are_valid(self):
-        for seed in range(4):
-            self.assertGreater(verify.verify(export("--seed", str(seed))), 100)
+        for seed in SEEDS[:4]:
+            self.assertGreater(verify.verify(export("--seed", seed)), 100)
 
     def test_a_cut_file_is_unreadable_and_not_valid(self):
-        lines = export("--seed", "7")
+        lines = export("--seed", SEEDS[0])
         for count in (0, len(lines) - 1):
             with tempfile.NamedTemporaryFile("w") as file, contextlib.redirect_stderr(io.StringIO()):
                 print(*map(json.dumps, lines[:count]), sep="\n", end="", file=file, flush=True)
@@ -132,7 +134,9 @@ class RealHistories(unittest.TestCase):
 class MutantHistories(unittest.TestCase):
     def test_histories_of_mutants_are_rejected(self):
         for mutant in ("UnknownAsFailed", "FutureWatchStartsNow"):
-            histories = (export("--seed", str(seed), "--mutant", mutant) for seed in range(SEEDS_MAX))
+            # This check would end the run before a client has the wrong response.
+            options = ("--mutant", mutant, "--without-checker", "Requests")
+            histories = (export("--seed", seed, *options) for seed in SEEDS)
             self.assertTrue(any(lines and is_rejected(lines) for lines in histories), mutant)
 
 
@@ -140,4 +144,5 @@ if __name__ == "__main__":
     if len(sys.argv) < 2:
         sys.exit(__doc__)
     SIM = sys.argv.pop(1)
+    print(f"to repeat these tests, set QUORATE_SEED={BASE_SEED}", flush=True)
     unittest.main()

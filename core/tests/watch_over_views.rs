@@ -3,6 +3,8 @@
 
 #[path = "support/rows.rs"]
 mod rows;
+#[path = "support/seeds.rs"]
+mod seeds;
 
 use bytes::Bytes;
 use quorate_core::command::{Command, Compact, DeleteRange, Op, Put, Txn, encode_command};
@@ -20,6 +22,7 @@ use quorate_testkit::MemoryStore;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use rows::count;
+use seeds::seeds;
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -379,7 +382,7 @@ impl World {
 #[test]
 fn watches_receive_every_change_once_despite_compaction() {
     let mut sum = Reached::default();
-    for seed in 0..20 {
+    for seed in seeds(20) {
         let mut world = World::new(seed);
         for _ in 0..15 {
             for _ in 0..60 {

@@ -34,6 +34,9 @@ mod recording;
 #[cfg(madsim)]
 mod report;
 #[cfg(all(test, madsim))]
+#[path = "../../core/tests/support/seeds.rs"]
+mod seeds;
+#[cfg(all(test, madsim))]
 mod tests;
 
 use std::process::ExitCode;

@@ -2,6 +2,7 @@
 
 use crate::auth::guarded;
 use crate::member::{Member, delete, put, then};
+use crate::seeds::seeds;
 use bytes::Bytes;
 use quorate_core::command::{Command, Compact, LeaseGrant, Op, Put, Range, RequestError};
 use quorate_core::kv::auth::{AuthError, Caller};
@@ -148,7 +149,7 @@ fn a_user_neither_sees_nor_counts_nor_finds_keys_without_permission() {
 /// Covers both orders of a search: one revision for each put makes the history too long for a scan.
 #[test]
 fn a_search_finds_the_keys_of_its_revision_while_keys_change_and_rows_move() {
-    for (seed, rewrites) in (0..6).zip([0, 0, 0, 0, 2_500, 2_500]) {
+    for (seed, rewrites) in seeds(6).zip([0, 0, 0, 0, 2_500, 2_500]) {
         let (mut member, mut random) = (Member::new(40), ChaCha8Rng::seed_from_u64(seed));
         let mut draw = move |below: u32| random.next_u32() % below;
         write(
@@ -160,7 +161,8 @@ fn a_search_finds_the_keys_of_its_revision_while_keys_change_and_rows_move() {
             let key = format!("k{}", draw(500));
             let command = match draw(8) {
                 0 => Command::DeleteRange(delete(&key)),
-                _ => Command::Put(put(&key, &format!("v{}", draw(30)))),
+                // Most values match, so that the result has more than one page.
+                _ => Command::Put(put(&key, &format!("v{}", 10 + draw(13)))),
             };
             member.apply(&command).unwrap();
         };
@@ -181,7 +183,7 @@ fn a_search_finds_the_keys_of_its_revision_while_keys_change_and_rows_move() {
             }
             member.persist();
         });
-        assert!(slices > 0 || expected.len() < PAGE_ENTRIES_MAX, "seed {seed}");
+        assert!(slices > 0, "seed {seed}: no key has changed during the search");
         assert_eq!(found, expected, "seed {seed}");
     }
 }

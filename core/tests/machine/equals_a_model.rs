@@ -5,6 +5,7 @@ use crate::backup::check_saved;
 use crate::member::{has_row, limits, previous};
 use crate::model::{Instant, Model};
 use crate::rows::count;
+use crate::seeds::seeds;
 use bytes::Bytes;
 use quorate_core::command::{
     Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange, Op, OpReply, Put, Range, Reply,
@@ -32,17 +33,17 @@ const TXN_OPS_MAX: usize = 12;
 
 #[test]
 fn machine_equals_the_model_with_8_keys() {
-    World::new(8, 1).run();
+    World::new(8).run();
 }
 
 #[test]
 fn machine_equals_the_model_with_1_000_keys() {
-    World::new(1_000, 2).run();
+    World::new(1_000).run();
 }
 
 #[test]
 fn machine_equals_the_model_with_100_000_keys() {
-    World::new(100_000, 3).run();
+    World::new(100_000).run();
 }
 
 struct Chance(ChaCha8Rng);
@@ -261,7 +262,8 @@ fn open(incarnation: u64, chance: &mut Chance, store: &MemoryStore) -> Machine<M
 }
 
 impl World {
-    fn new(keys: usize, seed: u64) -> Self {
+    fn new(keys: usize) -> Self {
+        let seed = seeds(1).start + keys as u64;
         let mut chance = Chance(ChaCha8Rng::seed_from_u64(seed));
         let store = MemoryStore::default();
         let machine = open(1, &mut chance, &store);

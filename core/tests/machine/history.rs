@@ -2,6 +2,7 @@
 
 use crate::backup::{File, destination, everything, save};
 use crate::member::{Member, delete, limits, put, settings};
+use crate::seeds::seeds;
 use bytes::Bytes;
 use quorate_core::command::{Command, Compact, LeaseGrant, LeaseRevoke, Op, Put, Txn};
 use quorate_core::kv::mvcc::{EncodedKeyValue, EventKind};
@@ -98,7 +99,7 @@ fn operation(chance: &mut ChaCha8Rng, revision: Revision) -> Command {
 
 #[test]
 fn random_revisions_are_restored_exactly() {
-    let mut chance = ChaCha8Rng::seed_from_u64(1);
+    let mut chance = ChaCha8Rng::seed_from_u64(seeds(1).start);
     let mut member = Member::new(10);
     let mut recorded = Recorded::default();
     recorded.save(&member);

@@ -22,5 +22,7 @@ mod opening;
 mod releases;
 #[path = "../support/rows.rs"]
 mod rows;
+#[path = "../support/seeds.rs"]
+mod seeds;
 mod size_limits;
 mod validation;

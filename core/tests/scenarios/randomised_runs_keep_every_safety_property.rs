@@ -5,6 +5,7 @@
 //! The world checks each step: one leader per term, one entry per index on all members, and no read that
 //! misses an entry committed before the read started.
 
+use crate::seeds::seeds;
 use crate::world::{Chaos, ELECTION_TIMEOUT, Options, World, chance};
 use quorate_core::command::RequestError;
 use quorate_core::consensus::{ConsensusEffect, ConsensusInput, ToStateHalf};
@@ -174,7 +175,7 @@ fn run_without_faults(world: &mut World, count: u64, seed: u64) {
 #[test]
 fn randomised_runs_keep_every_safety_property() {
     let mut tally = Tally::default();
-    for seed in 0..400 {
+    for seed in seeds(400) {
         run(seed, &mut tally);
     }
     let Tally { elections, committed, reads, crashes, installed } = tally;
@@ -199,7 +200,7 @@ fn the_same_seed_runs_the_same_way() {
         world.run(5 * ELECTION_TIMEOUT);
         world.trace().to_string()
     };
-    for seed in 0..20 {
+    for seed in seeds(20) {
         assert_eq!(trace(seed), trace(seed), "seed {seed}");
     }
     assert_ne!(trace(1), trace(2));

@@ -4,3 +4,5 @@ mod delivery;
 mod limits;
 mod log;
 mod model;
+#[path = "../support/seeds.rs"]
+mod seeds;

@@ -7,6 +7,7 @@
 //! unless the watch was cancelled as compacted, which requires that an event it needs is compacted.
 
 use crate::log::{Log, World, line};
+use crate::seeds::seeds;
 use bytes::Bytes;
 use quorate_core::kv::auth::Caller;
 use quorate_core::kv::mvcc::{Event, EventKind};
@@ -502,7 +503,7 @@ fn run(seed: u64) -> BTreeSet<&'static str> {
 #[test]
 fn every_watch_receives_the_events_of_the_model() {
     let mut reached = BTreeSet::new();
-    for seed in 0..400 {
+    for seed in seeds(400) {
         reached.append(&mut run(seed));
     }
     let expected = [

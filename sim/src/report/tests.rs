@@ -6,16 +6,23 @@ use crate::engine::randomness::Redraw;
 use crate::faults::nemesis;
 use crate::recording::text::{Text, about};
 use crate::recording::{Kind, Lane, Topic};
+use crate::seeds::seeds;
 use quorate_core::types::{LogIndex, Term};
 
 /// A short run without faults.
 fn quiet() -> Schedule {
-    Schedule { seed: 1, members: 3, chaos_end_ms: 5_000, horizon: Some(6 * SECOND), ..Schedule::default() }
+    Schedule {
+        seed: seeds(1).start,
+        members: 3,
+        chaos_end_ms: 5_000,
+        horizon: Some(6 * SECOND),
+        ..Schedule::default()
+    }
 }
 
 #[test]
 fn recording_does_not_change_a_run() {
-    for seed in 0..crate::tests::runs(1, 3) {
+    for seed in seeds(crate::tests::runs(1, 3)) {
         let horizon = Some(crate::tests::runs(15, 240) * SECOND);
         let schedule = Schedule { horizon, ..nemesis::schedule(seed) };
         let (recorded, recording) = record(&schedule, None);

@@ -1,6 +1,7 @@
 //! The checker accepts valid histories, and no changed history that the exhaustive search rejects.
 
 use super::generate::{Settings, history_and_witness};
+use super::seeds::seeds;
 use crate::{check, history::*, wgl::is_linearizable};
 use rand_chacha::{
     ChaCha8Rng,
@@ -124,12 +125,12 @@ fn mixed(seed: u64) -> Settings {
 
 #[test]
 fn valid_histories_pass_the_checker_and_the_search() {
-    assert_eq!(agree(0..histories(), mixed, 0) as u64, histories());
+    assert_eq!(agree(seeds(histories()), mixed, 0) as u64, histories());
 }
 
 #[test]
 fn no_invalid_history_passes_after_one_change() {
-    let percent = agree(10_000..10_000 + histories(), mixed, 1) as u64 * 100 / histories();
+    let percent = agree(seeds(histories()), mixed, 1) as u64 * 100 / histories();
     assert!(
         (10..90).contains(&percent),
         "{percent} % of the histories are still valid, so the changes prove little"
@@ -138,12 +139,12 @@ fn no_invalid_history_passes_after_one_change() {
 
 #[test]
 fn no_invalid_history_passes_after_three_changes() {
-    agree(20_000..20_000 + histories(), mixed, 3);
+    agree(seeds(histories()), mixed, 3);
 }
 
 #[test]
 fn a_history_equals_its_parsed_export() {
-    let records = history_and_witness(7, Settings::usual()).0;
+    let records = history_and_witness(seeds(1).start, Settings::usual()).0;
     let text = serde_json::to_string(&records).expect("plain data");
     assert_eq!(serde_json::from_str::<Vec<Record>>(&text).expect("our own text"), records);
 }

@@ -3,6 +3,7 @@
 
 use super::generate::{Settings, history_and_witness};
 use super::script::{Script, broken, delete, get, get_at, lost_write, put, three_writes};
+use super::seeds::seeds;
 use crate::{Entry, Property, Step, check, history::*};
 
 #[test]
@@ -180,7 +181,7 @@ fn a_violation_names_its_place_and_shows_the_log_around_it() {
 
 #[test]
 fn random_histories_with_watches_and_stale_reads_pass() {
-    for seed in 0..800 {
+    for seed in seeds(800) {
         let settings =
             Settings { unknown_percent: seed % 40, dull_values: seed % 3 == 0, ..Settings::usual() };
         let (records, witness) = history_and_witness(seed, settings);
@@ -193,7 +194,7 @@ fn verification_takes_linear_time() {
     const STEPS_PER_OPERATION_MAX: u64 = 12;
     for operations in [10_000, 100_000] {
         let settings = Settings { operations, unknown_percent: 10, ..Settings::usual() };
-        let (records, witness) = history_and_witness(operations as u64, settings);
+        let (records, witness) = history_and_witness(seeds(1).start, settings);
         let stats = check(&records, &witness).expect("valid");
         assert!(stats.unknown > 0 && stats.refused > 0 && stats.events > 0, "{stats:?}");
         let most = STEPS_PER_OPERATION_MAX * operations as u64;

@@ -1,4 +1,5 @@
 use super::*;
+use crate::seeds::seeds;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use std::ops::Range;
@@ -33,7 +34,7 @@ fn rng(seed: u64) -> ChaCha8Rng {
 #[test]
 fn synced_data_survives_every_crash() {
     let ops = [create(1, 4_096), write(1, 100, vec![7; 1_000]), sync(1), WalOp::SyncDirectory];
-    for seed in 0..100 {
+    for seed in seeds(100) {
         let mut disk = disk(&ops);
         assert!(!disk.crash(&mut rng(seed)).any);
         assert_eq!(disk.read(SegmentId(1), 100, 1_000), vec![7; 1_000]);
@@ -44,7 +45,7 @@ fn synced_data_survives_every_crash() {
 fn a_crash_keeps_any_combination_of_unsynced_sectors() {
     let ops = [create(1, 4_096), sync(1), WalOp::SyncDirectory, write(1, 500, vec![7; 1_000])];
     let mut seen = std::collections::BTreeSet::new();
-    for seed in 0..500 {
+    for seed in seeds(500) {
         let mut disk = disk(&ops);
         let damage = disk.crash(&mut rng(seed));
         let bytes = disk.read(SegmentId(1), 0, 4_096);
@@ -62,7 +63,7 @@ fn a_crash_keeps_any_combination_of_unsynced_sectors() {
 #[test]
 fn garbage_stays_within_the_bytes_of_the_write() {
     let mut garbled = 0;
-    for seed in 0..200 {
+    for seed in seeds(200) {
         let mut disk = partly_synced();
         disk.garbage = true;
         let damage = disk.crash(&mut rng(seed));
@@ -80,7 +81,7 @@ fn a_crash_keeps_any_unsynced_file_names() {
     ops.push(create(3, 512));
     ops.push(WalOp::Remove { segment: SegmentId(2) });
     let outcomes = |ops: &[WalOp]| -> std::collections::BTreeSet<Vec<u64>> {
-        (0..300)
+        seeds(300)
             .map(|seed| {
                 let mut disk = disk(ops);
                 disk.crash(&mut rng(seed));
