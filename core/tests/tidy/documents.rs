@@ -142,33 +142,21 @@ fn limits_name_code_and_tests_that_exist() {
     assert_none(wrong, "docs/reference/limits.md names constants or tests that no longer exist");
 }
 
-/// The tables of real bugs name a mutant as `NAME` (SEEDS), and a test as `FILE FUNCTION`.
+/// The tables of real bugs name a mutant as `NAME`, and a test as `FILE FUNCTION`.
 #[test]
 fn mutants_page_names_existing_mutants_and_tests() {
-    let (path, known) = ("docs/testing/mutants.md", document("sim/mutants.txt"));
-    let (page, mut wrong) = (document(path), Vec::new());
-    let mut parts: Vec<String> = page.split('`').map(str::to_owned).collect();
-    for at in 1..parts.len() {
-        let name = parts[at - 1].clone();
-        if let Some((file, test)) = name.split_once(".rs ").filter(|(file, _)| !file.contains(' ')) {
-            wrong.extend((!defines(&format!("{file}.rs"), test)).then_some(name));
-        } else if name.starts_with(char::is_uppercase)
-            && let Some((_, rest)) = parts[at].strip_prefix(" (").and_then(|rest| rest.split_once(')'))
-        {
-            let exists = root().join(format!("sim/mutants/{name}.yaml")).exists();
-            let row = known.lines().find_map(|row| row.strip_prefix(&format!("{name} ")));
-            match row.and_then(|row| row.split_whitespace().next()).filter(|_| exists) {
-                Some(seeds) => parts[at] = format!(" ({seeds}){rest}"),
-                None => wrong.push(name),
-            }
+    let page = document("docs/testing/mutants.md");
+    let (_, tables) = page.split_once("\n## Real bugs\n").expect("the section about real bugs");
+    let is_missing = |name: &&str| match name.split_once(".rs ") {
+        Some((file, test)) => !defines(&format!("{file}.rs"), test),
+        None => {
+            name.starts_with(char::is_uppercase) && !root().join(format!("sim/mutants/{name}.yaml")).exists()
         }
-    }
-    assert_none(wrong, "docs/testing/mutants.md names mutants or tests that no longer exist");
-    let current = parts.join("`");
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        return fs::write(root().join(path), current).expect("the page can be written");
-    }
-    assert!(page == current, "{path} has other seeds than sim/mutants.txt: run this test with UPDATE_DOCS=1");
+    };
+    assert_none(
+        spans(tables).filter(is_missing),
+        "docs/testing/mutants.md names mutants or tests that no longer exist",
+    );
 }
 
 /// An alert links to the section with its name.

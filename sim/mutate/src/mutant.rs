@@ -11,6 +11,8 @@ pub struct Mutant {
     #[serde(skip)]
     pub name: String,
     pub harm: String,
+    /// For a bug that simulated clusters rarely show: the test in `core/tests/properties` that must fail.
+    pub test: Option<String>,
     pub changes: Vec<Change>,
 }
 

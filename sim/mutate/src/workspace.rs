@@ -146,8 +146,11 @@ fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, Strin
     let only_sim = |line| if str::starts_with(line, "members =") { "members = [\"sim\"]" } else { line };
     files.insert("Cargo.toml".into(), manifest.lines().map(only_sim).collect::<Vec<_>>().join("\n"));
     files.insert("core/src/switches.rs".into(), include_str!("../templates/switches.rs").into());
-    let mutants: Vec<_> = mutants.iter().map(|mutant| (&mutant.name, &mutant.harm)).collect();
-    let constants = format!("const ROOT: &str = {root:?};\nconst MUTANTS: &[(&str, &str)] = &{mutants:?};\n");
+    let literal = |Mutant { name, harm, test, .. }: &Mutant| {
+        format!("Mutant {{ name: {name:?}, harm: {harm:?}, test: {test:?} }},\n")
+    };
+    let mutants: String = mutants.iter().map(literal).collect();
+    let constants = format!("const ROOT: &str = {root:?};\nconst MUTANTS: &[Mutant] = &[{mutants}];\n");
     files.insert("sim/src/entry.rs".into(), include_str!("../templates/entry.rs").to_owned() + &constants);
     files
         .entry("core/src/lib.rs".into())

@@ -1,6 +1,6 @@
 //! The entry point of the simulator's mutated copy. `ROOT` and `MUTANTS` are appended.
 
-use crate::campaign::mutants::Mutants;
+use crate::campaign::mutants::{Mutant, Mutants};
 use crate::{campaign, engine::run::run, faults::nemesis};
 use quorate_core::switches::{self, MUTATIONS_MAX};
 use std::{env, process::ExitCode};
@@ -8,6 +8,7 @@ use std::{env, process::ExitCode};
 /// Plants the mutations in `PLANT`. With `SEED`, runs this seed and prints the check that failed, the
 /// trace hash and the mutations that were met. Without it, this is the usual command line.
 pub fn main() -> ExitCode {
+    (0..MUTATIONS_MAX).for_each(switches::reset);
     let planted = env::var("PLANT").unwrap_or_default();
     planted.split_whitespace().for_each(|id| switches::plant(id.parse().expect("PLANT has numbers")));
     if !MUTANTS.is_empty() {

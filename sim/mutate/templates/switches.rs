@@ -1,12 +1,14 @@
 //! The switches of mutants and generated mutations. Only the mutated copy of the core has this module.
 
+extern crate std;
+
 use crate::types;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 pub const MUTATIONS_MAX: usize = 16_384;
 
 /// Mutations that are planted, or watched and not yet met. All others cost only one load.
-static ARMED: [AtomicBool; MUTATIONS_MAX] = [const { AtomicBool::new(false) }; MUTATIONS_MAX];
+static ARMED: [AtomicBool; MUTATIONS_MAX] = [const { AtomicBool::new(true) }; MUTATIONS_MAX];
 static PLANTED: [AtomicBool; MUTATIONS_MAX] = [const { AtomicBool::new(false) }; MUTATIONS_MAX];
 static MET: [AtomicBool; MUTATIONS_MAX] = [const { AtomicBool::new(false) }; MUTATIONS_MAX];
 
@@ -37,6 +39,11 @@ pub fn hit(id: usize) -> bool {
 #[cold]
 #[inline(never)]
 fn meet(id: usize) -> bool {
+    // A test program has no entry point of ours. So each switch begins armed, and reads `PLANT` when it is met.
+    let has_id = |planted: &str| planted.split(' ').any(|word| word.parse() == Ok(id));
+    if !was_met(id) && std::env::var("PLANT").is_ok_and(|planted| has_id(&planted)) {
+        plant(id);
+    }
     let is_planted = PLANTED[id].load(Relaxed);
     MET[id].store(true, Relaxed);
     ARMED[id].store(is_planted, Relaxed);

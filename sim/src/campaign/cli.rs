@@ -33,17 +33,13 @@ pub struct Arguments {
     #[arg(long, group = "what", value_name = "SCOPE", num_args = 0..=1, default_missing_value = "small")]
     #[arg(conflicts_with_all = ["shrink", "save", "explain", "report", "inevitable", "export"])]
     pub explore: Option<String>,
-    /// Plant each mutant in turn and report how many seeds find it, then check that sim/regressions and
-    /// --explore still find their mutants (needs `cargo run -p mutate -- sim`). With names: only these
-    /// mutants and their regressions
+    /// Plant each mutant in turn, and fail unless its test, its regression or a seed finds it (needs
+    /// `cargo run -p mutate -- sim`). With names: only these mutants. Without: also `--explore mutants`
     #[arg(long, group = "what", value_name = "NAME", num_args = 0.., value_delimiter = ',')]
     pub mutants: Option<Vec<String>>,
     /// With --mutants or --regression: give up on a mutant or a saved schedule after N seeds
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     pub seeds_max: u64,
-    /// With --mutants: start with the seed that `sim/mutants.txt` lists for each mutant instead of seed 0
-    #[arg(long, requires = "mutants")]
-    pub known: bool,
     /// Number of seeds to run in parallel
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub jobs: u16,

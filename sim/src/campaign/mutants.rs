@@ -6,7 +6,7 @@ use crate::engine::{jobs::find_first, run::run};
 use crate::explore;
 use crate::faults::{nemesis, schedule::Schedule};
 use anstream::println;
-use std::{fs, time::Instant};
+use std::{env, process::Command, time::Instant};
 
 /// Builds and runs that copy.
 pub const COMMAND: &str = "cargo run -p mutate -- sim";
@@ -16,24 +16,32 @@ pub const COMMAND: &str = "cargo run -p mutate -- sim";
 pub struct Mutants {
     /// The repository that was copied.
     pub root: &'static str,
-    /// The name and the harm of each mutant.
-    pub all: &'static [(&'static str, &'static str)],
+    pub all: &'static [Mutant],
     pub plant: fn(usize),
     pub reset: fn(usize),
     /// Whether a run has reached the code of the mutant since it was planted.
     pub was_met: fn(usize) -> bool,
 }
 
+/// The fields of a file in `sim/mutants`.
+#[derive(Debug)]
+pub struct Mutant {
+    pub name: &'static str,
+    pub harm: &'static str,
+    pub test: Option<&'static str>,
+}
+
 impl Mutants {
     /// Plants only this mutant for all further runs in this process. Returns its exact name.
     pub fn plant(&self, name: &str) -> Result<String, String> {
-        let Some(switch) = self.all.iter().position(|(known, _)| known.eq_ignore_ascii_case(name)) else {
-            let all: String = self.all.iter().map(|(name, harm)| format!("\n{name:<27} {harm}")).collect();
+        let Some(switch) = self.all.iter().position(|known| known.name.eq_ignore_ascii_case(name)) else {
+            let all: String =
+                self.all.iter().map(|Mutant { name, harm, .. }| format!("\n{name:<27} {harm}")).collect();
             return Err(format!("no mutant is named {name}. These exist:{all}"));
         };
         self.remove();
         (self.plant)(switch);
-        Ok(self.all[switch].0.into())
+        Ok(self.all[switch].name.into())
     }
 
     pub fn remove(&self) {
@@ -42,62 +50,86 @@ impl Mutants {
 }
 
 /// The check that fails in a run.
-fn failed_check(schedule: &Schedule, ignored: Option<Checker>) -> Option<Checker> {
-    run(schedule, ignored, None).violation.map(|violation| violation.checker)
+fn failed_check(schedule: &Schedule) -> Option<Checker> {
+    run(schedule, None, None).violation.map(|violation| violation.checker)
 }
 
-/// Plants each mutant, looks for the first seed that finds it, and runs that seed again without the check
-/// that found it. Without `names`, all mutants are chosen.
+/// Plants each mutant in turn, and prints how it was found. Without `names`, all mutants are chosen.
 pub fn find_all(mutants: &Mutants, names: &[String], arguments: &Arguments) -> Result<u8, String> {
     let names = names.iter().map(|name| mutants.plant(name)).collect::<Result<Vec<_>, _>>()?;
-    let is_chosen = |name: &str| names.is_empty() || names.iter().any(|chosen| chosen == name);
     let begun = Instant::now();
-    println!("{:<27} {:>13}  {:<24} found without that check by", "mutant", "seeds to kill", "found by");
-    let mut killers = Vec::new();
-    let mut code = CLEAN;
-    let table = fs::read_to_string(format!("{}/sim/mutants.txt", mutants.root)).unwrap_or_default();
-    for (switch, &(name, _)) in mutants.all.iter().enumerate().filter(|(_, mutant)| is_chosen(mutant.0)) {
-        mutants.plant(name)?;
-        let row = table.lines().find_map(|row| row.strip_prefix(name)?.strip_prefix(' '));
-        let known = row.and_then(|row| row.split_whitespace().next()).unwrap_or_default();
-        if known == "rare" {
-            println!("{name:<27} {:>13}  its regression", "rare");
+    let mut failed_runs = Vec::new();
+    let mut survivors = Vec::new();
+    for (switch, &Mutant { name, test, .. }) in mutants.all.iter().enumerate() {
+        if !names.is_empty() && !names.iter().any(|chosen| chosen == name) {
             continue;
         }
-        let failure =
-            |seeds| find_first(seeds, arguments.jobs, |seed| failed_check(&nemesis::schedule(seed), None));
-        let known = known.parse::<u64>().ok().filter(|seeds| arguments.known && *seeds > 0);
-        let again = known.and_then(|seeds| failure(seeds - 1..seeds));
-        let Some((seed, checker)) = again.or_else(|| failure(0..arguments.seeds_max)) else {
-            let fate = if (mutants.was_met)(switch) { "survived" } else { "never met" };
-            println!("{name:<27} {:>13}  {fate}", format!("> {}", arguments.seeds_max));
-            code = VIOLATION;
-            continue;
+        mutants.plant(name)?;
+        let mut runs = failing_regressions(mutants, name, arguments)?;
+        if runs.is_empty() && test.is_none() {
+            runs.extend(failing_seed(name, arguments));
+        }
+        let is_found = match test {
+            Some(test) => test_finds(test, name, switch)?,
+            None => !runs.is_empty(),
         };
-        let others = failed_check(&nemesis::schedule(seed), Some(checker));
-        let others = others.map_or_else(|| "-".into(), |other| other.to_string());
-        println!("{name:<27} {:>13}  {:<24} {others}", seed + 1, checker.to_string());
-        killers.push(seed);
+        if !is_found {
+            let was_met = test.is_some() || (mutants.was_met)(switch);
+            println!("{name:<27} {}", if was_met { "SURVIVED" } else { "NEVER MET" });
+            survivors.push(name);
+        }
+        runs.retain(|run| !failed_runs.contains(run));
+        failed_runs.extend(runs);
     }
-    killers.sort_unstable();
-    let median = killers.get(killers.len() / 2).map_or(0, |seed| seed + 1);
-    let tried = if names.is_empty() { mutants.all.len() } else { names.len() };
-    println!("found: {} of {tried} mutants, in a median of {median} seeds", killers.len());
-    killers.dedup();
-    code = code.max(replay_regressions(mutants, is_chosen, arguments)?);
-    if names.is_empty() {
-        code = code.max(explore::find_mutants(mutants)?);
-    }
+    let mut code = if names.is_empty() { explore::find_mutants(mutants)? } else { CLEAN };
     mutants.remove();
-    killers.retain(|seed| failed_check(&nemesis::schedule(*seed), None).is_some());
-    if killers.is_empty() {
-        println!("without a mutant these seeds find no violation");
-    } else {
-        println!("these seeds find a violation without a mutant, too, so they prove nothing: {killers:?}");
+    for schedule in failed_runs.iter().filter(|schedule| failed_check(schedule).is_some()) {
+        println!("this run fails without a mutant, too, so it proves nothing:\n{}", schedule.to_text());
         code = VIOLATION;
     }
-    println!("{:.0} s", begun.elapsed().as_secs_f64());
+    let tried = if names.is_empty() { mutants.all.len() } else { names.len() };
+    println!("found {} of {tried} mutants in {:.0?}", tried - survivors.len(), begun.elapsed());
+    if !survivors.is_empty() {
+        println!("not found: {}", survivors.join(" "));
+        code = VIOLATION;
+    }
     Ok(code)
+}
+
+fn failing_seed(name: &str, arguments: &Arguments) -> Option<Schedule> {
+    let (seed, checker) =
+        find_first(0..arguments.seeds_max, arguments.jobs, |seed| failed_check(&nemesis::schedule(seed)))?;
+    println!("{name:<27} found by {checker} in seed {seed}");
+    Some(nemesis::schedule(seed))
+}
+
+fn test_finds(test: &str, name: &str, switch: usize) -> Result<bool, String> {
+    if !test_passes(test, "")? {
+        return Err(format!("the test {test} fails without a mutant: run `cargo test`"));
+    }
+    let fails = !test_passes(test, &switch.to_string())?;
+    if fails {
+        println!("{name:<27} found by the test {test}");
+    }
+    Ok(fails)
+}
+
+/// Runs one test of `core/tests/properties` in the copy, with these switches on.
+fn test_passes(test: &str, planted: &str) -> Result<bool, String> {
+    let output = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+        .args(["test", "--quiet", "--target-dir", "target", "-p", "quorate-core", "--test", "properties"])
+        .args(["--", "--exact", test])
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+        .env("PLANT", planted)
+        .env("PROPTEST_MAX_SHRINK_ITERS", "0")
+        .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")
+        .output()
+        .map_err(|error| format!("cannot start cargo: {error}"))?;
+    if !String::from_utf8_lossy(&output.stdout).contains("running 1 test") {
+        let errors = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("core/tests/properties has no test {test}, or does not compile:\n{errors}"));
+    }
+    Ok(output.status.success())
 }
 
 /// Seeds tried for each saved schedule, the saved one included.
@@ -105,27 +137,28 @@ const NEIGHBOURS: u64 = 200;
 
 fn failing_neighbour(schedule: &Schedule, arguments: &Arguments) -> Option<(u64, Checker)> {
     let numbers = 0..NEIGHBOURS.min(arguments.seeds_max);
-    find_first(numbers, arguments.jobs, |number| failed_check(&neighbour(schedule, number), None))
+    find_first(numbers, arguments.jobs, |number| failed_check(&neighbour(schedule, number)))
 }
 
-/// Checks that the saved schedules still find the mutants that they name.
-fn replay_regressions(
+/// A failing run for each saved schedule that names the planted mutant, and still finds it.
+fn failing_regressions(
     mutants: &Mutants,
-    is_chosen: impl Fn(&str) -> bool,
+    name: &str,
     arguments: &Arguments,
-) -> Result<u8, String> {
-    let mut code = CLEAN;
+) -> Result<Vec<Schedule>, String> {
+    let mut runs = Vec::new();
     for (file, schedule) in saved(mutants.root)? {
-        let Some(name) = schedule.mutant.as_deref().filter(|name| is_chosen(name)) else { continue };
-        mutants.plant(name)?;
+        if schedule.mutant.as_deref() != Some(name) {
+            continue;
+        }
         if let Some((number, checker)) = failing_neighbour(&schedule, arguments) {
-            println!("{file}: {checker} finds {name}, {number} seeds after the saved one");
+            println!("{name:<27} found by {checker} in {file}, neighbour {number}");
+            runs.push(neighbour(&schedule, number));
         } else {
-            println!("{file}: no check finds {name} any more: shrink another seed that finds it");
-            code = VIOLATION;
+            println!("{name:<27} warning: {file} no longer finds this mutant");
         }
     }
-    Ok(code)
+    Ok(runs)
 }
 
 /// Plants the mutant of a saved schedule. Returns the schedule, or its first neighbour that fails.

@@ -1,6 +1,6 @@
 //! Saved schedules in `sim/regressions`, each of which once found a bug and was shrunk to what the bug needs.
 //! Tests run them on the normal code, where all checks must pass. Each schedule also names a mutant. The
-//! campaign runs the schedule with this mutant, and then a check must fail.
+//! campaign tries the schedule with this mutant before it searches seeds.
 
 use crate::faults::schedule::Schedule;
 use std::{collections::BTreeMap, path::Path};
