@@ -302,7 +302,7 @@ impl Consensus {
         }
         self.shared.expire_proposals(out);
         self.shared.expire_reads(out);
-        #[cfg(debug_assertions)]
+        #[cfg(any(debug_assertions, feature = "test-hooks"))]
         self.shared.check_invariants_of_reads();
         self.shared.announce(self.role(), out);
         self.check_invariants();
@@ -374,7 +374,7 @@ impl Consensus {
         self.shared.check_log(out);
         self.shared.deliver(out);
         self.shared.evict();
-        #[cfg(debug_assertions)]
+        #[cfg(any(debug_assertions, feature = "test-hooks"))]
         self.check_invariants_after_flush();
         self.shared.announce(self.role(), out);
         self.check_invariants();
@@ -631,7 +631,7 @@ impl Consensus {
     }
 
     /// A flush leaves no stale proposals, windows, peers or transfers.
-    #[cfg(debug_assertions)]
+    #[cfg(any(debug_assertions, feature = "test-hooks"))]
     fn check_invariants_after_flush(&self) {
         let Shared { log, membership, commit, now, settings, cluster_clock, .. } = &self.shared;
         self.shared.proposals.check_invariants();

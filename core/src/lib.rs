@@ -20,6 +20,15 @@
 
 extern crate alloc;
 
+/// Like `debug_assert!`, but a release build of the simulator checks it, too.
+macro_rules! test_assert {
+    ($($arguments:tt)+) => {
+        if cfg!(any(debug_assertions, feature = "test-hooks")) {
+            assert!($($arguments)+);
+        }
+    };
+}
+
 pub mod cluster;
 pub mod command;
 pub mod consensus;

@@ -138,7 +138,7 @@ impl Recovered {
         // Starts a new term, because a configuration in the bootstrap term would count as a list of founders.
         (self.term, self.vote) = (self.term.next(), None);
         self.planner.append(&Record::HardState { term: self.term, vote: None });
-        debug_assert!(self.term > self.planner.end().term, "the old cluster has entries of this term");
+        test_assert!(self.term > self.planner.end().term, "the old cluster has entries of this term");
         self.push_command(&Command::AnnounceLevel(LevelAnnouncement { member, newest: level }));
         if bump_revision > 0 {
             self.push_command(&Command::BumpRevision(BumpRevision { revisions: bump_revision }));

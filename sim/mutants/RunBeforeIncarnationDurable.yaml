@@ -9,7 +9,7 @@ changes:
     old: self.is_open
     new: 'true'
   - file: core/src/member/log_half.rs
-    after: debug_assert!(
+    after: test_assert!(
     old: self.is_open
     new: 'true'
   - file: core/src/member/log_half.rs

@@ -58,6 +58,9 @@ fn main() -> ExitCode {
     flags.push_str(" --cfg madsim");
     let mut command = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(["run", "--quiet", "--manifest-path"]).arg(directory.join("Cargo.toml"));
+    if !cfg!(debug_assertions) {
+        command.arg("--release");
+    }
     // A separate target directory, so that the two sets of flags do not evict each other's builds.
     command.arg("--target-dir").arg(directory.join("../target/madsim"));
     match command.arg("--").args(std::env::args_os().skip(1)).env("RUSTFLAGS", flags).status() {

@@ -126,7 +126,7 @@ impl Shared {
         let through = unneeded.min(self.before_retained(self.replicated).max(surplus));
         let damaged = self.log_check.damaged().min(synced);
         let through = through.max(damaged);
-        #[cfg(debug_assertions)]
+        #[cfg(any(debug_assertions, feature = "test-hooks"))]
         self.check_invariants_of_release(through);
         if through > self.released {
             self.released = through;
@@ -136,7 +136,7 @@ impl Shared {
     }
 
     /// Only corruption or a limit of bytes may take entries that are retained, or that a member needs.
-    #[cfg(debug_assertions)]
+    #[cfg(any(debug_assertions, feature = "test-hooks"))]
     fn check_invariants_of_release(&self, end: LogIndex) {
         let Self { settings: super::Settings { limits, .. }, state_synced, replicated, .. } = self;
         let spare = state_synced.0.min(replicated.0).saturating_sub(limits.retained_entries);

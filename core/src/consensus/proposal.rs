@@ -179,7 +179,7 @@ impl Proposals {
     }
 
     /// Checks only the oldest attempt, so that the time does not grow with the load.
-    #[cfg(debug_assertions)]
+    #[cfg(any(debug_assertions, feature = "test-hooks"))]
     pub(super) fn check_invariants(&self) {
         assert!(self.cancelled.is_empty(), "a cancellation outlives its flush");
         assert!(self.held.back().is_none_or(|of| of.since.is_some()), "a held proposal would never expire");

@@ -180,7 +180,7 @@ impl Shared {
         );
     }
 
-    #[cfg(debug_assertions)]
+    #[cfg(any(debug_assertions, feature = "test-hooks"))]
     pub(super) fn check_invariants_of_reads(&self) {
         let oldest = [self.reads.oldest_unsent(), self.reads.sent.values().next().copied()];
         let is_overdue = |arrived: &Monotonic| *arrived + self.settings.election_timeout <= self.now;

@@ -92,7 +92,7 @@ impl Leader {
                     self.configure(Some(reconfiguration), step, shared);
                 }
                 Err(error) => {
-                    #[cfg(debug_assertions)]
+                    #[cfg(any(debug_assertions, feature = "test-hooks"))]
                     self.check_invariants_of_rejection(&reconfiguration.change, error, shared);
                     if matches!(reconfiguration.change, MembershipChange::Promote(_))
                         && let Some(reason) = PROMOTION_ERRORS.iter().position(|known| *known == error)
@@ -211,7 +211,7 @@ impl Leader {
     }
 
     /// A change is rejected for its quorum only if the remaining voters are really too few.
-    #[cfg(debug_assertions)]
+    #[cfg(any(debug_assertions, feature = "test-hooks"))]
     fn check_invariants_of_rejection(&self, change: &MembershipChange, error: ChangeError, shared: &Shared) {
         let mut staying = shared.configuration().voters.clone();
         let shrinks = matches!(change, MembershipChange::Remove(id) if staying.remove(id));

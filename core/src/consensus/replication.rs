@@ -389,7 +389,7 @@ impl Progress {
         }
     }
 
-    #[cfg(debug_assertions)]
+    #[cfg(any(debug_assertions, feature = "test-hooks"))]
     pub(super) fn check_invariants_after_flush(&self) {
         assert!(self.inflight.front().is_none_or(|of| of.0 > self.matched), "a stale window: {self:?}");
         assert!(self.read.first().is_none_or(|of| of.id.index == self.next), "stale entries: {self:?}");

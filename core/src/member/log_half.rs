@@ -358,7 +358,7 @@ impl LogHalf {
     }
 
     fn take_sequence(&mut self) -> u64 {
-        debug_assert!(self.is_open, "an id is used before its incarnation is durable");
+        test_assert!(self.is_open, "an id is used before its incarnation is durable");
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         sequence

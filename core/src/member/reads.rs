@@ -75,7 +75,7 @@ impl Reads {
         again: Monotonic,
     ) -> Option<LeaseCall> {
         let read = self.waiting.get_mut(&local_id)?;
-        debug_assert!(read.asked.is_none(), "a read has one attempt at a time");
+        test_assert!(read.asked.is_none(), "a read has one attempt at a time");
         read.asked = Some(sequence);
         read.again = again;
         self.asked.insert(sequence, local_id);

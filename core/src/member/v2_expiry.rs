@@ -47,9 +47,9 @@ impl V2Expiry {
     /// Only an expired node causes a proposal, and the timer runs exactly while a leader waits for a node.
     pub(super) fn check_invariants(&self, now: Monotonic, time: Option<WallMs>, proposes: bool) {
         let is_over = time.zip(self.next_end).map(|(time, end)| end <= time);
-        debug_assert!(!proposes || is_over == Some(true), "an early expiry at {time:?}: {self:?}");
-        debug_assert_eq!(self.due < Monotonic::NEVER, is_over.is_some(), "at {time:?}: {self:?}");
-        debug_assert!(now < self.due && self.not_before <= self.due, "no pause at {now:?}: {self:?}");
+        test_assert!(!proposes || is_over == Some(true), "an early expiry at {time:?}: {self:?}");
+        test_assert!((self.due < Monotonic::NEVER) == is_over.is_some(), "at {time:?}: {self:?}");
+        test_assert!(now < self.due && self.not_before <= self.due, "no pause at {now:?}: {self:?}");
     }
 }
 

@@ -380,13 +380,13 @@ impl Planner {
     pub(crate) fn stretch(&self, segment: SegmentId, offset: u64, bytes: u32) -> Option<Location> {
         let from = LogPosition { segment, offset };
         let part = self.log.stretch(from, bytes, self.durable);
-        #[cfg(debug_assertions)]
+        #[cfg(any(debug_assertions, feature = "test-hooks"))]
         self.check_stretch(from, part);
         part
     }
 
     /// Panics unless a check of the log moves forward, and ends at the durable position.
-    #[cfg(debug_assertions)]
+    #[cfg(any(debug_assertions, feature = "test-hooks"))]
     fn check_stretch(&self, from: LogPosition, part: Option<Location>) {
         let durable = self.durable;
         let Some(Location { segment, offset, length }) = part else {

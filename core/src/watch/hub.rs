@@ -672,7 +672,12 @@ impl<H: History> WatchHub<H> {
                 synced.cursor
             );
         }
-        if cfg!(debug_assertions) && self.streams.len() <= 8 {
+        // This check visits every watch, and a release build of the whole workspace has the feature, too. The
+        // simulator has fewer watches than this.
+        const CHECKED_WATCHES_MAX: usize = 128;
+        let is_cheap = self.watches <= CHECKED_WATCHES_MAX;
+        let is_checked = cfg!(debug_assertions) || (cfg!(feature = "test-hooks") && is_cheap);
+        if is_checked && self.streams.len() <= 8 {
             self.check_sync_states();
         }
     }

@@ -22,6 +22,16 @@ fn core_is_compiled_without_std_and_unsafe_code() {
     }
 }
 
+#[test]
+fn a_release_build_of_the_simulator_keeps_all_assertions() {
+    let is_simulated = |path: &str| ["core/src/", "sim/", "web/src/"].iter().any(|at| path.starts_with(at));
+    let only_in_debug = ["debug_assert!(", "debug_assert_", "#[cfg(debug_assertions)]"];
+    assert_no_file(
+        |file| is_simulated(&file.path) && only_in_debug.iter().any(|text| file.text.contains(text)),
+        "use `assert!`, or in core `test_assert!` or the feature test-hooks",
+    );
+}
+
 /// Clippy has no lint for these attributes.
 #[test]
 fn no_test_is_ignored_and_no_unused_code_is_allowed() {

@@ -34,6 +34,9 @@ const COPIED: [&str; 16] = [
     "web/proto",
     "web/src",
 ];
+/// The copy has the profile of this tool, so `cargo run --release -p mutate` runs an optimised simulator.
+const PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "release" };
+const PROGRAM: &str = if cfg!(debug_assertions) { "target/debug/sim" } else { "target/release/sim" };
 /// Each failed build removes the mutations that the compiler rejects.
 const BUILDS_MAX: usize = 8;
 
@@ -43,7 +46,7 @@ pub struct Workspace {
     /// The text of each file before the mutations, by its path from the root.
     files: BTreeMap<String, String>,
     pub mutations: Vec<Mutation>,
-    /// The directory for results. Its name is a hash of the sources and mutations.
+    /// The directory for results. Its name is a hash of the sources, the mutations and the profile.
     pub results: PathBuf,
 }
 
@@ -60,6 +63,7 @@ impl Workspace {
             }
         }
         mutations.iter().for_each(|mutation| hash.update(mutation.key.as_bytes()));
+        hash.update(PROFILE.as_bytes());
         let results = root.join(format!("target/mutate/{:016x}", hash.digest()));
         Ok(Self { root: root.to_owned(), files, mutations, results })
     }
@@ -76,7 +80,7 @@ impl Workspace {
             write(&record, &rejected.iter().map(|key| format!("{key}\n")).collect::<String>())?;
             self.write_copy(&copy)?;
             eprintln!("building the simulator with {} mutations", self.mutations.len());
-            let Some(errors) = compile(&copy)? else { return Ok(copy.join("target/debug/sim")) };
+            let Some(errors) = compile(&copy)? else { return Ok(copy.join(PROGRAM)) };
             let blamed: Vec<_> = errors.lines().flat_map(|error| blame(&self.mutations, error)).collect();
             if blamed.is_empty() {
                 return Err(format!("cannot build the simulator in {}:\n{errors}", copy.display()));
@@ -103,7 +107,7 @@ pub fn build_with_mutants(root: &Path) -> Result<PathBuf, String> {
     eprintln!("building the simulator with all mutants; this takes minutes after a change of the sources");
     match compile(&copy)? {
         Some(errors) => Err(format!("cannot build the simulator in {}:\n{errors}", copy.display())),
-        None => Ok(copy.join("target/debug/sim")),
+        None => Ok(copy.join(PROGRAM)),
     }
 }
 
@@ -168,6 +172,7 @@ fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, Strin
 fn compile(copy: &Path) -> Result<Option<String>, String> {
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args(["build", "--quiet", "-p", "sim", "--message-format", "short", "--target-dir", "target"])
+        .args(["--profile", PROFILE])
         .current_dir(copy)
         .output()
         .map_err(|error| format!("cannot start cargo: {error}"))?;

@@ -93,7 +93,7 @@ impl HashWalk {
                         continue;
                     }
                     next = self.add(record.key_in(&mut key), record, next, &mut limit);
-                    debug_assert!(self.versions <= versions_max, "a slice hashes too many versions");
+                    test_assert!(self.versions <= versions_max, "a slice hashes too many versions");
                     if next.is_none() {
                         continue;
                     }

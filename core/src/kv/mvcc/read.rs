@@ -89,7 +89,7 @@ impl<R: StateReader> Selection<'_, R> {
             ranked.truncate(limit);
             ranked.iter().for_each(|key| size.add(key.field_bytes));
         }
-        debug_assert!(size.bytes <= size.largest_bytes * size.keys as u64, "the largest is below the mean");
+        test_assert!(size.bytes <= size.largest_bytes * size.keys as u64, "the largest is below the mean");
         if size.bytes > meter.reply_bytes {
             reply.unread = Some(Unread::new(self, size.bytes, size.largest_bytes));
             return Ok(());

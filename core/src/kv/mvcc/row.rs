@@ -164,7 +164,7 @@ impl Row {
     /// The key-value of a row whose value is not compressed.
     #[inline]
     pub fn into_uncompressed(mut self) -> EncodedKeyValue {
-        debug_assert_ne!(self.0[0], KIND_COMPRESSED_PUT);
+        test_assert!(self.0[0] != KIND_COMPRESSED_PUT);
         self.0.advance(1);
         EncodedKeyValue(self.0)
     }

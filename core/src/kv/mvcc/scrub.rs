@@ -53,7 +53,7 @@ impl<R: StateReader> Scrub<R> {
         if let Some((store, from)) = self.rows.take() {
             let before = self.versions;
             self.rows = self.read(&store, from, limit)?.map(|next| (store, next));
-            debug_assert!(self.versions - before <= limit as u64, "a slice reads more than {limit} rows");
+            test_assert!(self.versions - before <= limit as u64, "a slice reads more than {limit} rows");
             if self.rows.is_some() {
                 return Ok(None);
             }

@@ -510,7 +510,7 @@ impl<L: Leaf> Node<L> {
             }
             return (result, None);
         };
-        debug_assert!(node.len() > 1 || at == inner.last_child(), "an uneven split before the last child");
+        test_assert!(node.len() > 1 || at == inner.last_child(), "an uneven split before the last child");
         inner.bounds = [&inner.bounds[..at], &[bound], &inner.bounds[at..]].concat().into();
         inner.children.insert(at + 1, Child::of(node));
         let length = inner.children.len();

@@ -88,7 +88,7 @@ impl<K: Ord, V> Pairs<K, V> {
         while self.0.len() < LEAF_MAX
             && let Some(entry) = entries.next()
         {
-            debug_assert!(self.0.last().is_none_or(|(last, _)| *last < entry.0), "entries out of order");
+            test_assert!(self.0.last().is_none_or(|(last, _)| *last < entry.0), "entries out of order");
             self.0.reserve_exact(LEAF_MAX - self.0.len());
             self.0.push(entry);
         }
