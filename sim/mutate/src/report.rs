@@ -47,12 +47,11 @@ pub fn summary(rows: &[Row], all: &[Mutation]) -> String {
         let never = sampled - killed - survived;
         let changing = own().filter(|row| row.has_survived() && row.fate.changes_trace).count();
         let same = survived - changing;
-        let score =
-            (100 * killed).checked_div(killed + changing).map_or("-".into(), |score| format!("{score} %"));
+        let score = (100 * killed).checked_div(sampled).map_or("-".into(), |score| format!("{score} %"));
         text += &format!("{module:<10} {generated:>9} {sampled:>8} {killed:>7} ");
         text += &format!("{changing:>9} {same:>11} {never:>10} {score:>6}\n");
     }
-    text += "score: the killed share of the mutations that were met and changed behaviour\n";
+    text += "score: the killed share of all sampled mutations\n";
     let killed =
         || rows.iter().filter_map(|row| Some((row.fate.tries, row.fate.killed.as_ref()?.1.as_str())));
     let mut tries: Vec<usize> = killed().map(|(tries, _)| tries).collect();
