@@ -1,4 +1,5 @@
 harm: A start accepts a segment of the WAL that was cut short, so its last entries are lost.
+test: wal::a_cut_segment_is_rejected
 changes:
   - file: core/src/wal/recovery.rs
     old: check_length(segment, bytes.len() as u64, file_bytes.into())?;

@@ -5,7 +5,6 @@ mod checker;
 pub mod cluster_time;
 pub mod counters;
 pub mod digests;
-pub mod drills;
 pub mod effort;
 pub mod ensure;
 pub mod history;

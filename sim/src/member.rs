@@ -1,7 +1,6 @@
 //! Simulated members: hosts with disks and clocks that run the production actors.
 
 pub mod connections;
-pub mod disk;
 pub mod disk_thread;
 pub mod handshake;
 pub mod host;

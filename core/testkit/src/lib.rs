@@ -1,6 +1,6 @@
 //! Support for tests and the simulator, which host the actors of `quorate-core` without a disk.
 //!
-//! The unit tests of `quorate-core` compile the modules of this package as their own. So these modules must not
+//! The unit tests of `quorate-core` compile some modules of this package as their own. So these modules must not
 //! use paths that begin with `crate`.
 #![no_std]
 #![forbid(unsafe_code)]
@@ -9,6 +9,7 @@
 
 extern crate alloc;
 
+pub mod disk;
 mod memory;
 pub mod v2_model;
 pub mod v2_users;

@@ -15,13 +15,15 @@ use xxhash_rust::xxh3::Xxh3;
 pub const MODULES: [&str; 6] = ["consensus", "wal", "kv/lease", "watch", "kv/mvcc", "member"];
 /// Files of these modules that serve only tests, traces and the simulator.
 const SKIPPED: [&str; 4] = ["tests.rs", "/tests/", "/display.rs", "mvcc/rot.rs"];
-/// Everything that a build of the simulator reads, besides the manifest and the lock file of the workspace.
-const COPIED: [&str; 16] = [
+/// The sources of the simulator and the property tests, besides the manifest and the lock file of the workspace.
+const COPIED: [&str; 18] = [
     "core/Cargo.toml",
     "core/benches",
     "core/etcd",
     "core/src",
     "core/testkit",
+    "core/tests/properties",
+    "core/tests/support",
     "node/wire",
     "sim/Cargo.toml",
     "sim/src",

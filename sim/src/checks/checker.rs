@@ -97,8 +97,6 @@ checkers! {
         "A response follows the publication of its state and meets its deadline. Each error is true.";
     Cleanup: "An idle member has not cleaned up",
         "Queues and counters return to zero, caches keep their limits, and each queue key has a client.";
-    Drills: "A single part differs from its model",
-        "The WAL, the store, the watch hub and an observer each follow a model, also with dense inputs.";
 }
 
 impl FromStr for Checker {

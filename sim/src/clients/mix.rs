@@ -29,8 +29,8 @@ pub struct Mix {
     pub v2_users: bool,
     /// Some lock owners have long leases and keep them alive.
     pub lock_sessions: bool,
-    /// The run has [`crate::checks::drills`], additional empty appends, and failing leadership transfers.
-    pub drills: bool,
+    /// The run has additional empty appends and failing leadership transfers.
+    pub rare_messages: bool,
 }
 
 impl Mix {
@@ -51,7 +51,7 @@ impl Mix {
         mix.rare_requests = rng.permille(600);
         mix.v2_users = rng.permille(500);
         mix.lock_sessions = rng.permille(400);
-        mix.drills = rng.permille(700);
+        mix.rare_messages = rng.permille(700);
         mix
     }
 

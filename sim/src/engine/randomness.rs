@@ -28,7 +28,6 @@ pub enum Purpose {
     LostQuorum = 16,
     LostStates = 17,
     Scenario = 18,
-    Drill = 19,
 }
 
 /// A moment lasts 2 to this power of nanoseconds, about a millisecond.

@@ -222,9 +222,6 @@ impl Simulation {
         }
         self.world.at(self.world.schedule.chaos_end_ms * MILLISECOND, Event::Phase(Phase::Calm));
         self.auth.begin(&mut self.world);
-        if self.world.schedule.mix.drills && self.world.now == 0 {
-            crate::checks::drills::run(self.world.schedule.seed, &mut self.world.checks);
-        }
         let (end, ended) = oneshot::channel();
         let shared = Rc::new(RefCell::new(self));
         let (simulation, end) = (Rc::downgrade(&shared), RefCell::new(Some(end)));

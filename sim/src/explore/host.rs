@@ -6,7 +6,6 @@
 use super::network::{MessageId, Messages};
 use super::properties::{Commit, Facts, History};
 use super::scope::Scope;
-use crate::member::disk::SimDisk;
 use bytes::Bytes;
 use quorate_core::consensus::{
     Configuration, Consensus, ConsensusEffect, ConsensusInput, Entry, Envelope, Limits, MemberHistory,
@@ -15,6 +14,7 @@ use quorate_core::consensus::{
 use quorate_core::storage::WalOp;
 use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, Now, RequestId, WriteNumber};
 use quorate_core::wal::{BOOTSTRAP_TERM, Identity, Planner, Recovered, Recovery, WalSettings};
+use quorate_testkit::disk::SimDisk;
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::{fmt::Display, time::Duration};

@@ -37,7 +37,7 @@ impl LeaderFaults {
         // Transfers to a preferred member fail, so that the same leader has to try again.
         if matches!(envelope.message, Message::Raft(RaftMessage::TimeoutNow)) {
             let has_priorities = !world.parameters.priorities.is_empty();
-            return world.schedule.mix.drills && has_priorities && world.phase == Phase::Chaos;
+            return world.schedule.mix.rare_messages && has_priorities && world.phase == Phase::Chaos;
         }
         let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message else { return false };
         match self.appends_left.get_mut(&(from, world.members[from].incarnation)) {

@@ -10,10 +10,10 @@ use crate::engine::world::World;
 use crate::faults::control::Control;
 use crate::faults::schedule::{Fault, FaultClass, ScheduledFault};
 use crate::member::connections::Connections;
-use crate::member::disk::SimDisk;
 use crate::recording::text::about;
 use quorate_core::types::LogIndex;
 use quorate_core::wal::Recovery;
+use quorate_testkit::disk::SimDisk;
 use std::collections::BTreeMap;
 
 /// How often a member is started on the same copy.

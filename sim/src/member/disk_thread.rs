@@ -7,12 +7,12 @@ use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::faults::control::control;
 use crate::faults::schedule::FaultClass;
-use crate::member::disk::DiskError;
 use crate::member::host::{Carries, DiskWrite};
 use crate::recording::text::about;
 use quorate_core::member::{LogInput, WalDone, WalWork};
 use quorate_core::storage::WalOp;
 use quorate_core::types::{SegmentId, WriteNumber};
+use quorate_testkit::disk::DiskError;
 
 /// Reads in a thousand that fail, see [`crate::engine::parameters::Parameters::fails_log_reads`].
 const FAILED_READS: u64 = 100;

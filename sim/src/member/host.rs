@@ -7,7 +7,6 @@ use crate::engine::clock::{MemberClock, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::schedule::FaultClass;
 use crate::member::connections::Connections;
-use crate::member::disk::SimDisk;
 use crate::member::store::SimStore;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::joining::Joining;
@@ -26,6 +25,7 @@ use quorate_core::types::{
     WriteNumber,
 };
 use quorate_core::watch::Hub;
+use quorate_testkit::disk::SimDisk;
 use quorate_testkit::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
 use quorate_web::backend::Backend as _;
 use std::{

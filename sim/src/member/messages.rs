@@ -30,7 +30,7 @@ impl World {
         self.on_message_from(to, from);
         // A leader may send an empty append at any time. It must not commit the entries that follow it.
         if let Message::Raft(RaftMessage::Append { previous, commit, round, ref entries }) = envelope.message
-            && (self.schedule.mix.drills && self.phase == Phase::Chaos && !entries.is_empty())
+            && (self.schedule.mix.rare_messages && self.phase == Phase::Chaos && !entries.is_empty())
             && previous.index < commit.min(self.members.process(to).log.consensus().last().index)
         {
             let message = Message::Raft(RaftMessage::Append { previous, entries: Vec::new(), commit, round });

@@ -11,12 +11,12 @@
 //! A failed sync writes nothing, but the page cache marks the data as clean, as with ext4 and XFS: reads
 //! return the data, a later sync skips it, and it is lost when the power fails or the cache needs room.
 
+use alloc::{collections::BTreeMap, vec, vec::Vec};
 use bytes::Bytes;
 use quorate_core::storage::WalOp;
 use quorate_core::types::SegmentId;
 use quorate_core::wal::{Recovered, Recovery, WalDamage};
 use rand_core::RngCore;
-use std::collections::BTreeMap;
 
 const SECTOR: usize = 512;
 type Sector = [u8; SECTOR];
@@ -28,13 +28,16 @@ const FRONT_BYTES: u64 = 48;
 /// Why an operation failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
 pub enum DiskError {
+    /// See [`SimDisk::full`].
     #[display("no space left on device")]
     Full,
+    /// See [`SimDisk::failing_sync`].
     #[display("input/output error")]
     SyncFailed,
     /// An impossible operation: a bug in the WAL planner.
     #[display("segment {_0} does not exist")]
     NoSuchSegment(SegmentId),
+    /// An impossible write: a bug in the WAL planner.
     #[display("a write beyond the end of segment {_0}")]
     BeyondEnd(SegmentId),
 }
@@ -44,6 +47,7 @@ pub enum DiskError {
 pub struct Damage {
     /// A sector or a change of the directory was lost or damaged.
     pub any: bool,
+    /// The number of sectors with random bytes.
     pub sectors_garbled: u64,
 }
 
@@ -145,7 +149,7 @@ impl SimDisk {
     pub fn crash(&mut self, rng: &mut impl RngCore) -> Damage {
         let mut damage = Damage::default();
         let mut names = self.durable_names.clone();
-        for change in std::mem::take(&mut self.pending) {
+        for change in core::mem::take(&mut self.pending) {
             damage.any |= one_in(rng, 2) || !rename(&mut names, &change);
         }
         self.names = names.clone();
@@ -184,6 +188,10 @@ impl SimDisk {
             .collect()
     }
 
+    /// Reads all segments, as a starting member does.
+    ///
+    /// # Errors
+    /// The log is empty or damaged.
     pub fn recover(&self, mut recovery: Recovery) -> Result<Recovered, WalDamage> {
         self.segments().iter().try_for_each(|(segment, bytes)| recovery.segment(*segment, bytes))?;
         recovery.finish()
@@ -251,6 +259,7 @@ impl SimDisk {
         })
     }
 
+    /// Whether any segment still has a flipped bit.
     pub fn has_rot(&self) -> bool {
         self.rotten().next().is_some()
     }
@@ -288,7 +297,7 @@ impl File {
     }
 
     fn sync(&mut self) {
-        for (sector, content) in std::mem::take(&mut self.volatile) {
+        for (sector, content) in core::mem::take(&mut self.volatile) {
             self.settle(sector, content);
         }
     }
@@ -306,8 +315,8 @@ impl File {
     }
 
     fn crash(&mut self, rng: &mut impl RngCore, kept_of_four: u64, garbage: bool, damage: &mut Damage) {
-        damage.any |= !std::mem::take(&mut self.forgotten).is_empty();
-        for (sector, mut content) in std::mem::take(&mut self.volatile) {
+        damage.any |= !core::mem::take(&mut self.forgotten).is_empty();
+        for (sector, mut content) in core::mem::take(&mut self.volatile) {
             let is_kept = below(rng, 4) < kept_of_four;
             damage.any |= !is_kept;
             if is_kept {
@@ -349,6 +358,3 @@ fn pick<'a, T>(rng: &mut impl RngCore, from: &'a [T]) -> Option<&'a T> {
 fn one_in(rng: &mut impl RngCore, bound: u64) -> bool {
     below(rng, bound) == 0
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,5 +1,9 @@
-use super::*;
+//! The simulated disk loses exactly the data that a real disk may lose.
+
 use crate::seeds::seeds;
+use quorate_core::storage::WalOp;
+use quorate_core::types::SegmentId;
+use quorate_testkit::disk::{DiskError, SimDisk};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use std::ops::Range;
@@ -147,7 +151,8 @@ fn rot_ends_when_the_byte_is_rewritten_or_its_segment_removed() {
 
 #[test]
 fn zeroed_sectors_take_no_memory() {
-    let disk = disk(&[create(1, 64 << 20), sync(1), write(1, 60 << 20, vec![1])]);
-    let sectors: usize = disk.files.values().map(|file| file.durable.len() + file.volatile.len()).sum();
-    assert_eq!(sectors, 1);
+    // No machine has this much memory.
+    let length = 1 << 60;
+    let disk = disk(&[create(1, length), write(1, length - 1, vec![1]), sync(1)]);
+    assert_eq!(disk.read(SegmentId(1), length - 2, 2), vec![0, 1]);
 }

@@ -1,0 +1,15 @@
+//! Drives single parts of a member with dense random inputs, which a simulated cluster rarely produces.
+//! Some files in `sim/mutants` name a test of this folder, which must fail with their bug.
+
+mod background;
+mod disk_space;
+mod elections;
+mod parts;
+mod ranges;
+mod replacements;
+#[path = "../support/seeds.rs"]
+mod seeds;
+mod simulated_disk;
+mod store;
+mod wal;
+mod watches;
