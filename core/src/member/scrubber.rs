@@ -21,6 +21,8 @@ pub(super) struct Scrubber<R: StateReader> {
     pub asked: Option<Revision>,
     /// When this member asks all members for a digest of their keys, unless another member asks first.
     pub ask_at: Monotonic,
+    /// The revision of this member when it last set `ask_at`. The next scrub must include it.
+    due_revision: Revision,
 }
 
 impl<R: StateReader> Scrubber<R> {
@@ -32,6 +34,7 @@ impl<R: StateReader> Scrubber<R> {
             failed: None,
             asked: None,
             ask_at: now + limits.scrub,
+            due_revision: Revision(0),
         }
     }
 
@@ -43,11 +46,22 @@ impl<R: StateReader> Scrubber<R> {
         self.walk.is_none()
     }
 
+    /// Whether the scrub in progress makes this member's next request needless. A scrub of an old or compacted
+    /// revision does not: otherwise a member that is stuck far behind would keep all newer keys from being read.
+    pub fn covers_due_keys(&self) -> bool {
+        self.walk.as_ref().is_some_and(|walk| walk.revision() >= self.due_revision)
+    }
+
     /// `rank`: how many members ask before this one. The rank delays the next request, so that two members do
     /// not ask at the same time.
-    pub fn begin(&mut self, now: Monotonic, rank: u32, walk: Option<Scrub<R>>) {
-        self.asked = None;
+    pub fn plan_next(&mut self, now: Monotonic, rank: u32, newest: Revision) {
         self.ask_at = now + self.limits.scrub + self.limits.scrub / 8 * rank;
+        self.due_revision = newest;
+    }
+
+    /// `walk` is `None` if the revision is compacted.
+    pub fn begin(&mut self, now: Monotonic, walk: Option<Scrub<R>>) {
+        self.asked = None;
         self.slice_at = now;
         self.walk = walk;
     }

@@ -7,6 +7,7 @@ mod elections;
 mod parts;
 mod ranges;
 mod replacements;
+mod scrubs;
 #[path = "../support/seeds.rs"]
 mod seeds;
 mod simulated_disk;

@@ -32,7 +32,10 @@ impl<R: StateReader> StateHalf<R> {
             self.send_digest(now, DigestOf::Log(index), digest, out);
         }
         if let Some(revision) = self.scrubber.asked.filter(|revision| *revision <= self.machine.revision()) {
-            self.scrubber.begin(now, self.rank(), self.machine.digest_keys(revision));
+            self.scrubber.begin(now, self.machine.digest_keys(revision));
+            if self.scrubber.covers_due_keys() {
+                self.scrubber.plan_next(now, self.rank(), self.machine.revision());
+            }
         }
     }
 
@@ -49,7 +52,8 @@ impl<R: StateReader> StateHalf<R> {
         }
         if self.scrubber.is_idle() && self.scrubber.ask_at <= now {
             let revision = self.machine.revision();
-            self.scrubber.begin(now, self.rank(), self.machine.digest_keys(revision));
+            self.scrubber.begin(now, self.machine.digest_keys(revision));
+            self.scrubber.plan_next(now, self.rank(), revision);
             out.push(StateEffect::Log(ToLogHalf::Digest(DigestMessage::Take { revision })));
         }
         match self.scrubber.slice(now) {
@@ -63,7 +67,7 @@ impl<R: StateReader> StateHalf<R> {
                 if self.scrubber.fails_again(revision) {
                     self.agreement.unreadable = Some(revision);
                 } else {
-                    self.scrubber.begin(now, self.rank(), self.machine.digest_keys(revision));
+                    self.scrubber.begin(now, self.machine.digest_keys(revision));
                 }
             }
         }
