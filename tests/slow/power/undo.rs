@@ -144,7 +144,7 @@ struct Note<'a> {
 }
 
 impl Note<'_> {
-    /// Whether the change deletes a table of fjall, whose name is a number.
+    /// Whether the change deletes a table of fjall. The name of a table is a number.
     fn removes_table(&self) -> bool {
         let Kind::Names(changes) = &self.kind else { return false };
         changes.len() == 1 && changes[0].after == 0 && changes[0].name.iter().all(u8::is_ascii_digit)
