@@ -52,8 +52,7 @@ pub struct Context {
     pub require_leader: bool,
     /// Decides whether a client certificate can stand for a token.
     pub source: Source,
-    /// Size of the request as a protobuf message; 0 for requests of the member itself. See
-    /// [`quorate_core::command::raft_request_bytes`].
+    /// Size of the request as a protobuf message; 0 for requests of the member itself.
     pub request_bytes: usize,
     /// Anonymous without credentials, and while authentication is disabled.
     pub caller: Caller,
