@@ -55,10 +55,21 @@ impl DerefMut for Fixture {
 impl Fixture {
     /// Starts members and writes a few values.
     pub async fn start(size: usize, flags: &[&str]) -> Result<Self> {
-        let mut fixture = Self::prepare(size, flags)?;
-        fixture.start_all().await?;
-        fixture.put_many(0, FIRST_WRITES, 100).await?;
-        Ok(fixture)
+        Self::prepare(size, flags)?.start_and_write().await
+    }
+
+    /// Like [`Self::start`] with one member, for a test that searches its files for a key. The member ignores
+    /// the variable `QUORATE_ENCRYPTED`.
+    pub async fn start_unencrypted(flags: &[&str]) -> Result<Self> {
+        let mut fixture = Self::prepare(1, flags)?;
+        fixture.member().unset("--encryption-key-file");
+        fixture.start_and_write().await
+    }
+
+    async fn start_and_write(mut self) -> Result<Self> {
+        self.start_all().await?;
+        self.put_many(0, FIRST_WRITES, 100).await?;
+        Ok(self)
     }
 
     /// Configures members without starting any.

@@ -169,7 +169,7 @@ async fn corrupt_tables_of_one_member_are_detected_and_repaired() -> Result<()> 
 #[tokio::test]
 async fn a_corrupt_wal_segment_is_detected_and_replaced_while_the_member_runs() -> Result<()> {
     let flags = [COMPARE, "--snapshot-count=500", "--snapshot-catchup-entries=100000"];
-    let mut fixture = Fixture::start(1, &flags).await?;
+    let mut fixture = Fixture::start_unencrypted(&flags).await?;
     fixture.put_many(0, 1_000, 100).await?;
     let oldest = files::segments(&fixture.member().data_dir)?.remove(0);
     // The flip must hit a record, not the padding between two records.

@@ -54,7 +54,10 @@ async fn damage_after_the_last_wal_record_loses_no_acknowledged_write() -> Resul
 
 #[tokio::test]
 async fn damaged_synced_wal_records_are_reported_with_file_and_offset() -> Result<()> {
-    let (mut fixture, segment) = killed_after(20, &[]).await?;
+    let mut fixture = Fixture::start_unencrypted(&[]).await?;
+    fixture.put_many(0, 20, 1_000).await?;
+    fixture.member().kill()?;
+    let segment = segments(&fixture.member().data_dir)?.remove(0);
     let (key, length) = (b"key 000005", segment.metadata()?.len());
     let at = content(&segment)?.windows(key.len()).position(|bytes| bytes == key).context("no fifth put")?;
     files::flip(&segment, at as u64, 4)?;

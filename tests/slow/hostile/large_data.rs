@@ -81,7 +81,7 @@ async fn a_flipped_bit_in_any_file_is_reported_or_harmless() -> Result<()> {
 /// The start of such a store reads neither its values nor their checksums.
 #[tokio::test]
 async fn damage_in_a_large_store_is_found_after_the_start() -> Result<()> {
-    let mut fixture = Fixture::start(1, &[]).await?;
+    let mut fixture = Fixture::start_unencrypted(&[]).await?;
     fixture.put_many(0, 100, MIB).await?;
     fixture.member().stop().await?;
     let tables = fixture.member().data_dir.join("member/state/keyspaces/3/tables");

@@ -671,7 +671,7 @@ fn an_interrupted_first_start_is_repeated_and_keeps_its_files() {
 fn a_start_reads_one_mebibyte_of_a_new_log_and_no_spare_segment() {
     let home = tempfile::tempdir().unwrap();
     SingleMember::found(home.path(), WalSettings::default()).apply_founders();
-    let directory = DataDir::open(home.path(), None).unwrap();
+    let directory = open(home.path());
     let spare = fs::File::create(directory.wal().join(segment_file_name(SegmentId(2)))).unwrap();
     spare.set_len(WalSettings::default().segment_bytes).unwrap();
     let segments = crate::storage::wal::list(directory.wal()).unwrap().segments;
