@@ -189,7 +189,7 @@ impl Fixture {
 
 /// A [`Member::wrapper`] that first runs a shell command, such as `ulimit`.
 pub fn after_shell(command: &str) -> Vec<String> {
-    ["bash", "--posix", "-c", &format!("{command} && exec \"$@\""), "bash"].map(String::from).into()
+    ["sh", "-c", &format!("{command} && exec \"$@\""), "sh"].map(String::from).into()
 }
 
 /// Repeats a request while it fails as during an election. Other errors are final.

@@ -2,6 +2,7 @@
 //! and peers always have enough.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use std::{fs, sync::OnceLock};
 
 /// File descriptors reserved for log segments, journals, peers, listeners and threads.
 const OWN: usize = 160;
@@ -27,15 +28,24 @@ pub fn raise_limit() -> nix::Result<()> {
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard)
 }
 
-/// The limit of a process, to be divided.
+/// Number of files that were open at the first call, which comes early in the start: usually those that the
+/// parent process has left open. 0 on a system without `/proc`.
+fn inherited() -> usize {
+    /// Part of [`OWN`]: the standard streams, and the directory that is being read.
+    const USUAL: usize = 4;
+    static INHERITED: OnceLock<usize> = OnceLock::new();
+    *INHERITED.get_or_init(|| fs::read_dir("/proc/self/fd").map_or(0, Iterator::count).saturating_sub(USUAL))
+}
+
+/// The limit of a process without its inherited files, to be divided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Descriptors(usize);
 
 /// The limit of open files is too low for a member.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the limit of open files is {0}, but a member needs at least {OWN}; raise the limit (ulimit -n, \
-     LimitNOFILE)"
+    "the limit of open files leaves room for {0} files, but a member needs at least {OWN}; raise the limit \
+     (ulimit -n, LimitNOFILE)"
 )]
 pub struct TooFewDescriptors(usize);
 
@@ -43,7 +53,7 @@ impl Descriptors {
     #[must_use]
     pub fn of_process() -> Self {
         let limit = getrlimit(Resource::RLIMIT_NOFILE).ok().and_then(|(soft, _)| usize::try_from(soft).ok());
-        Self(limit.unwrap_or(usize::MAX))
+        Self(limit.unwrap_or(usize::MAX).saturating_sub(inherited()))
     }
 
     /// With a lower limit, a member could report that it is ready and then accept no connection.

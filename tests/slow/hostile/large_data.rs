@@ -116,18 +116,33 @@ async fn a_missing_wal_segment_is_reported_by_name() -> Result<()> {
     fixture.start_unharmed(0).await
 }
 
-/// With few descriptors, the state store may open but not be completely readable.
 #[tokio::test]
 async fn a_low_limit_of_open_files_gets_a_clear_error() -> Result<()> {
     let mut cluster = Cluster::prepare(Server::Quorate, 1, &[])?;
-    for limit in [10, 159] {
-        cluster.members[0].wrapper = after_shell(&format!("ulimit -n {limit}"));
+    let inherited = "exec 5</dev/null 6</dev/null 7</dev/null 8</dev/null && ulimit -n 163";
+    for command in ["ulimit -n 10", "ulimit -n 159", inherited] {
+        cluster.members[0].wrapper = after_shell(command);
         cluster.members[0].start_failing(&["a member needs at least 160", "ulimit -n"]).await?;
     }
     Ok(())
 }
 
-/// The limit is high enough, but the member inherits so many open files that it runs out at each step of its start.
+/// A library that lowers the limit of open files when the member binds a socket, which follows its check of the limit.
+const LATE_LIMIT: &str = r#"
+#include <stdlib.h>
+#include <sys/resource.h>
+#include <sys/socket.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+int bind(int socket, const struct sockaddr *address, socklen_t bytes) {
+    rlim_t limit = atol(getenv("LATE_LIMIT"));
+    setrlimit(RLIMIT_NOFILE, &(struct rlimit){limit, limit});
+    return syscall(SYS_bind, socket, address, bytes);
+}
+"#;
+
+/// The member runs out of descriptors at each step of its start, as on a machine with a full table of open files.
+/// The state store may then open, but not be completely readable.
 #[tokio::test]
 async fn a_start_with_too_few_file_descriptors_changes_no_data() -> Result<()> {
     /// Below this range no program starts, above it every member serves.
@@ -139,19 +154,26 @@ async fn a_start_with_too_few_file_descriptors_changes_no_data() -> Result<()> {
     let parts =
         || files::tree(&folder).map(|all| all.into_iter().filter(|path| path.parent() == Some(&folder)));
     let before: Vec<_> = parts()?.collect();
+    let library = fixture.path("limit.so");
+    programs::compile(LATE_LIMIT, &["-shared", "-fPIC"], library.as_ref())?;
     for limit in DESCRIPTORS.step_by(3) {
-        let end = DESCRIPTORS.end;
-        let occupy = format!("for _ in $(seq {}); do exec {{unused}}</dev/null; done", end - limit);
-        fixture.member().wrapper = after_shell(&format!("{occupy}; ulimit -n {end}"));
-        fixture.member().spawn()?;
-        let serves = fixture.member().wait_ready_or_end().await?;
+        let member = fixture.member();
+        member.environment =
+            vec![("LD_PRELOAD".into(), library.clone()), ("LATE_LIMIT".into(), limit.to_string())];
+        member.spawn()?;
+        // A member that has started may have no descriptor left for a probe.
+        let has_started = eventually("the member ends or starts", async || {
+            let has_started = member.log_text()?.contains("ready to serve client requests");
+            Ok((has_started || member.has_ended()?).then_some(has_started))
+        })
+        .await?;
         fixture.member().kill()?;
         // tokio panics if it cannot open the descriptors of a runtime.
         fixture.member().forget_output();
         assert_eq!(parts()?.collect::<Vec<_>>(), before, "with {limit} descriptors, the state was discarded");
-        if serves {
+        if has_started {
             assert!(limit > DESCRIPTORS.start, "no limit was too low");
-            fixture.member().wrapper.clear();
+            fixture.member().environment.clear();
             return fixture.start_unharmed(0).await;
         }
     }
