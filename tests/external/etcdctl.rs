@@ -69,7 +69,7 @@ printf '%s\n' 'value("k/1") = "no"' '' '' "get 'k/1'" '' | ctl txn -i
 ctl lease timetolive 8; ctl lease timetolive 8 -w json; ctl lease keep-alive 8
 ! ctl lease keep-alive 8 --once
 *~ ctl lease grant 600
-~ for FORMAT in table simple json fields; do ctl lease revoke $(ref lease grant 600 | cut -d' ' -f2); done
+~! for FORMAT in simple json fields table; do ctl lease revoke $(ref lease grant 600 | cut -d' ' -f2); done
 ! ctl lease grant soon
 "#;
 

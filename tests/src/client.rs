@@ -269,11 +269,12 @@ impl Client {
         Ok((response.status().as_u16(), response.body_mut().with_config().limit(u64::MAX).read_to_string()?))
     }
 
-    /// The value of a metric, or 0 if it is not exported yet. `name` includes the labels.
+    /// The value of a metric. `name` includes the labels. A series with labels is 0 until it is exported.
     pub fn metric(&self, name: &str) -> Result<f64> {
         let (status, text) = self.get_page("/metrics")?;
         anyhow::ensure!(status == 200, "/metrics returned the status {status}");
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        anyhow::ensure!(value.is_some() || name.contains('{'), "the metric {name} is missing");
         Ok(value.map_or(Ok(0.0), str::parse)?)
     }
 }

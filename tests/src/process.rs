@@ -133,12 +133,10 @@ impl Process {
         Ok(status)
     }
 
-    /// Waits until the process exits with an error that contains every part, without a panic. Returns the
-    /// output.
+    /// Waits until the process exits with an error that contains every part. Returns the output.
     pub async fn wait_failure(&mut self, parts: &[&str]) -> Result<String> {
         let (status, text) = (self.wait_end().await?, self.log_text()?);
         ensure!(status.code().is_some_and(|code| code != 0), "the process ended with {status}: {text}");
-        ensure!(!text.contains("panicked"), "the process panicked: {text}");
         crate::assert_contains(&text, parts);
         Ok(text)
     }

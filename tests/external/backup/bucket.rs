@@ -199,7 +199,7 @@ async fn a_backup_over_https_outlasts_the_faults_of_its_bucket() -> Result<()> {
     let revision = cluster.set("k", "while the bucket is slow").await?;
     let saved_until = || cluster.metric("quorate_backup_changes_saved_until_timestamp_seconds");
     eventually("the metric of the alert falls behind", async || {
-        assert!(saved_until()? > 0.0, "the metric is missing");
+        assert!(saved_until()? > 0.0, "the metric has forgotten the last save");
         Ok(std::time::UNIX_EPOCH.elapsed()?.as_secs_f64() - saved_until()? > sized(8.0, 45.0))
     })
     .await?;

@@ -78,7 +78,7 @@ async fn cause_faults(cluster: &mut Cluster, seen: &Seen) -> Result<()> {
 
     let (_, paused) = cluster.roles().await?;
     let follower = &cluster.members[paused];
-    let installed = follower.client.metric(INSTALLED)?;
+    let installed = if cluster.is_quorate() { follower.client.metric(INSTALLED)? } else { 0.0 };
     writer.aim_at((0..MEMBERS).filter(|member| *member != paused));
     follower.pause()?;
     sleep(ABSENT).await;
