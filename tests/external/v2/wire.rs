@@ -76,7 +76,13 @@ pub fn send_raw(client: &Client, request: &[u8]) -> Result<String> {
     for value in HEADERS.iter().filter_map(|name| headers.get(*name)) {
         write!(text, " {value}")?;
     }
-    Ok(format!("{text} | {}", normalised(body, true)))
+    // etcd sends a long body in chunks. Their sizes stand on every other line, and JSON has no such line ends.
+    let body = if headers.contains_key("transfer-encoding") {
+        body.split("\r\n").skip(1).step_by(2).collect()
+    } else {
+        body.to_owned()
+    };
+    Ok(format!("{text} | {}", normalised(&body, true)))
 }
 
 /// The raw bytes of a request with `Connection: close`.
