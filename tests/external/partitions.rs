@@ -2,7 +2,6 @@
 
 use futures::future::{join_all, try_join_all};
 use harness::{
-    history::WHOLE_LOG,
     network::{self, Network},
     prelude::*,
 };
@@ -47,7 +46,7 @@ async fn partition(select: impl Fn(usize) -> Vec<usize>) -> Result<()> {
     network::isolate()?;
     // Declared first, so that the members are dropped before their network.
     let network = Network::new(MEMBERS)?;
-    let mut cluster = Cluster::prepare_at(Server::tested(), network.sites(), &[WHOLE_LOG])?;
+    let mut cluster = Cluster::prepare_at(Server::tested(), network.sites(), &[])?;
     cluster.start_all().await?;
     let history = History::record(&cluster, MIX);
     let host = |member: usize| cluster.members[member].peer.split(':').next().expect("a host and a port");

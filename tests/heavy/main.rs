@@ -7,9 +7,7 @@ mod kubernetes;
 mod rust_client;
 mod switch;
 
-// These claims run on etcd here. A failure is a false claim, or a false alarm of the checker.
-#[path = "../members/chaos.rs"]
-mod chaos;
+// These claims run on etcd here. A failure is a false claim.
 #[path = "../contract/mod.rs"]
 mod contract;
 

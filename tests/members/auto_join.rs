@@ -3,7 +3,6 @@
 use harness::{
     authority::Authority,
     files,
-    history::WHOLE_LOG,
     prelude::*,
     secured::{prepare_peers, show_to_peers, start_with_tls},
     users::{self, FAST_LOGINS},
@@ -61,7 +60,7 @@ fn remove(cluster: &Cluster, index: usize) -> Result<String> {
 #[tokio::test]
 async fn wiping_disks_with_tls_and_users_keeps_the_history_linearizable() -> Result<()> {
     let authority = Authority::new()?;
-    let flags = [&FLAGS[..], &[WHOLE_LOG, FAST_LOGINS, "--auth-token-ttl=86400"][..]].concat();
+    let flags = [&FLAGS[..], &[FAST_LOGINS, "--auth-token-ttl=86400"][..]].concat();
     let mut cluster = prepare_peers(Server::Quorate, 3, &authority, &flags)?;
     let secure = start_with_tls(&mut cluster, &authority).await?;
     let plain = Vec::from_iter(cluster.members.iter().map(|member| member.client.clone()));

@@ -2,7 +2,6 @@
 
 mod auto_join;
 mod backup;
-mod chaos;
 mod client_commands;
 #[path = "../contract/mod.rs"]
 mod contract;

@@ -2,7 +2,6 @@
 
 use harness::{
     authority::Authority,
-    history::WHOLE_LOG,
     prelude::*,
     secured::prepare_peers,
     users::{self, Access, FAST_LOGINS, PASSWORD},
@@ -15,7 +14,7 @@ const WRITES_BETWEEN: u64 = 100;
 /// without a login. The user `writer` may write the keys below `app/`, and `reader` may only read them.
 async fn start(authority: &Authority) -> Result<(Cluster, Vec<Client>)> {
     let trust = format!("--trusted-ca-file={}", authority.ca());
-    let mut cluster = prepare_peers(Server::Quorate, 3, authority, &[&trust, FAST_LOGINS, WHOLE_LOG])?;
+    let mut cluster = prepare_peers(Server::Quorate, 3, authority, &[&trust, FAST_LOGINS])?;
     let (own, shown) = (authority.issue("server")?, authority.issue("client")?);
     for member in &mut cluster.members {
         member.arguments.extend(own.flags("cert-file", "key-file"));

@@ -1,6 +1,6 @@
 //! Changes a flag as an operator does: restarts one member after another with the new value, under load.
 
-use harness::{history::WHOLE_LOG, prelude::*};
+use harness::prelude::*;
 
 const MIB: usize = 1 << 20;
 /// Number of acknowledged writes between two restarts.
@@ -11,7 +11,7 @@ const GAP_LIMIT: Duration = Duration::from_millis(3_500);
 
 #[tokio::test]
 async fn members_with_different_request_limits_serve_together() -> Result<()> {
-    let mut cluster = Cluster::start(Server::tested(), 3, &[WHOLE_LOG]).await?;
+    let mut cluster = Cluster::start(Server::tested(), 3, &[]).await?;
     let history = History::record(&cluster, Mix::sized());
     history.progress(WRITES_BETWEEN).await?;
     for member in 0..3 {

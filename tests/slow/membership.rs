@@ -1,11 +1,11 @@
 //! Adds, moves and removes members under load. Clients that retry must not see any failure, and the history
 //! is checked.
 
-use harness::{fixture::REMOVED, history::WHOLE_LOG, prelude::*};
+use harness::{fixture::REMOVED, prelude::*};
 
 #[tokio::test]
 async fn a_cluster_grows_from_one_member_to_five_under_load() -> Result<()> {
-    let mut cluster = Cluster::start(Server::Quorate, 1, &[WHOLE_LOG]).await?;
+    let mut cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
     for number in 2..=5 {
         cluster.members.push(cluster.new_member(&format!("m{number}"))?);
     }
@@ -24,7 +24,7 @@ async fn a_cluster_grows_from_one_member_to_five_under_load() -> Result<()> {
 
 #[tokio::test]
 async fn a_follower_moves_to_another_peer_address_under_load() -> Result<()> {
-    let mut cluster = Cluster::start(Server::Quorate, 3, &[WHOLE_LOG]).await?;
+    let mut cluster = Cluster::start(Server::Quorate, 3, &[]).await?;
     let history = record(&cluster).await?;
     let (_, moved) = cluster.roles().await?;
     let (id, url) = (cluster.members[moved].id().await?, format!("http://{}", free_address()?));
@@ -39,7 +39,7 @@ async fn a_follower_moves_to_another_peer_address_under_load() -> Result<()> {
 /// Each update needs both voters. One member moves after its update, and the other before.
 #[tokio::test]
 async fn two_voters_move_to_peer_addresses_with_tls_under_load() -> Result<()> {
-    let mut cluster = Cluster::start(Server::Quorate, 2, &[WHOLE_LOG, "--peer-auto-tls"]).await?;
+    let mut cluster = Cluster::start(Server::Quorate, 2, &["--peer-auto-tls"]).await?;
     let history = record(&cluster).await?;
     // Each member first changes from HTTP to TLS on the same port, and then changes its port.
     let (first, second) = (cluster.members[0].peer.clone(), cluster.members[1].peer.clone());
@@ -63,7 +63,7 @@ async fn two_voters_move_to_peer_addresses_with_tls_under_load() -> Result<()> {
 
 #[tokio::test]
 async fn a_removed_leader_and_follower_exit_and_the_others_go_on() -> Result<()> {
-    let mut cluster = Cluster::start(Server::Quorate, 5, &[WHOLE_LOG]).await?;
+    let mut cluster = Cluster::start(Server::Quorate, 5, &[]).await?;
     let history = record(&cluster).await?;
     let (leader, follower) = cluster.roles().await?;
     // A follower receives the request, because the leader may exit before it responds.

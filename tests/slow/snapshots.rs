@@ -3,12 +3,13 @@
 
 mod link;
 
+use harness::wire::Speed;
 use harness::{
     load::{Until, Writer, numbered_put},
     prelude::*,
     wait::assert_within,
 };
-use link::{Link, Speed};
+use link::Link;
 
 /// Slightly longer than a leader keeps log entries for an unreachable member.
 pub const ABSENT: Duration = Duration::from_secs(12);

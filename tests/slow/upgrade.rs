@@ -6,7 +6,7 @@
 //! upgraded to a test build that only claims to be newer.
 
 use Release::{Earlier, Later};
-use harness::{history::WHOLE_LOG, prelude::*};
+use harness::prelude::*;
 use quorate_core::cluster::feature_level::FeatureLevel;
 
 const EARLIER: &str = "QUORATE_EARLIER";
@@ -24,7 +24,7 @@ enum Release {
 
 #[tokio::test]
 async fn members_upgrade_and_roll_back_without_a_failed_request() -> Result<()> {
-    let mut cluster = Cluster::prepare(Server::Quorate, 3, &[WHOLE_LOG])?;
+    let mut cluster = Cluster::prepare(Server::Quorate, 3, &[])?;
     cluster.members.iter_mut().try_for_each(|member| install(member, Earlier))?;
     cluster.start_all().await?;
     let history = History::record(&cluster, Mix { retriers: 4, ..Mix::sized() });

@@ -102,8 +102,18 @@ impl Client {
         if let Some(pair) = shown {
             tls = tls.identity(Identity::from_pem(fs::read(&pair.cert)?, fs::read(&pair.key)?));
         }
-        let endpoint = Arc::new(endpoint(format!("https://{address}")).tls_config(tls)?);
-        Ok(Self { endpoint, ..Self::new(address) })
+        Self::secured(address, |endpoint| endpoint.tls_config(tls))
+    }
+
+    /// A gRPC client with any settings for TLS.
+    pub fn secured(
+        address: &str,
+        add_tls: impl FnOnce(Endpoint) -> Result<Endpoint, transport::Error>,
+    ) -> Result<Self> {
+        Ok(Self {
+            endpoint: Arc::new(add_tls(endpoint(format!("https://{address}")))?),
+            ..Self::new(address)
+        })
     }
 
     /// The same client with a connection of its own.
@@ -126,6 +136,11 @@ impl Client {
     pub fn with_token(&self, token: &str) -> Self {
         let token = Some(token.parse().expect("a token is ASCII text"));
         Self { metadata: Metadata { token, ..self.metadata }, ..self.clone() }
+    }
+
+    /// The same client without a token. etcd rejects a login that comes with an expired token.
+    pub fn without_token(&self) -> Self {
+        Self { metadata: Metadata { token: None, ..self.metadata }, ..self.clone() }
     }
 
     /// Returns a new token of a user.

@@ -21,7 +21,7 @@ use std::{
     sync::Arc,
 };
 use tempfile::TempDir;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// Number of lines that a failed test shows of each member's log.
 const WARNINGS_SHOWN: usize = 4;
@@ -328,7 +328,8 @@ impl Cluster {
             {
                 return Err(status.into());
             }
-            if status.code() == tonic::Code::Unavailable {
+            // etcd drops a change without a response if it comes right after an election.
+            if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled) {
                 may_be_done = true;
                 return Err(status.into());
             }

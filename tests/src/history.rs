@@ -1,9 +1,9 @@
 //! A load whose operations are recorded, and checked for linearizability at the end.
 
 mod clients;
-mod etcd_log;
 pub mod recorder;
 pub mod sealed_log;
+pub mod session;
 mod wire;
 pub mod witness;
 
@@ -18,8 +18,8 @@ use crate::{
 use anyhow::{Context as _, Result, bail, ensure};
 use clients::{RecordedClient, Role};
 use quorate_checker::{
-    Witness,
-    history::{Range, Record, Request},
+    Failure, Witness,
+    history::{Range, Record, Request, Store},
 };
 use quorate_web::proto::etcdserverpb::MoveLeaderRequest;
 use recorder::Recorder;
@@ -36,7 +36,7 @@ use std::{
 };
 use witness::Entries;
 
-/// The flag that keeps the whole Raft log, which the checker needs.
+/// The flag that keeps the whole Raft log, for tests that read it.
 pub const WHOLE_LOG: &str = "--snapshot-catchup-entries=1000000000";
 /// The beginning of the error of [`History::check`] if the checker finds a violation.
 pub const VIOLATION: &str = "the history has a violation";
@@ -94,7 +94,7 @@ pub struct History {
 #[derive(Debug)]
 pub struct Checked {
     pub records: Vec<Record>,
-    /// The order of the operations in the Raft logs.
+    /// The order of the operations in the Raft logs. It is empty for etcd, and if the logs were released.
     pub witness: Witness,
 }
 
@@ -103,9 +103,28 @@ impl Checked {
     pub fn export(&self, file: &Path) -> Result<()> {
         Ok(quorate_checker::export(
             &self.records,
+            Store::Exclusive,
             &self.witness.entries,
             &mut BufWriter::new(File::create(file)?),
         )?)
+    }
+
+    /// Checks the history by itself. The order of the log is a second opinion.
+    fn verify(&self) -> Result<()> {
+        let has_log = !self.witness.entries.is_empty();
+        if has_log && let Err(violation) = quorate_checker::check(&self.records, &self.witness) {
+            bail!("{VIOLATION}: {violation}");
+        }
+        match quorate_checker::search(
+            &self.records,
+            Store::Exclusive,
+            if has_log { 0 } else { quorate_checker::BUDGET },
+        ) {
+            Ok(statistics) => println!("linearizable: {statistics:?}"),
+            Err(Failure::Violation(violation)) => bail!("{VIOLATION}: {violation}"),
+            Err(Failure::Undecided(why)) => ensure!(has_log, "the history is undecided: {why}"),
+        }
+        Ok(())
     }
 
     /// Exports the history to a new file in a folder. The file is named after the test and numbered from 1.
@@ -208,7 +227,7 @@ impl History {
     /// Tries once to read all keys linearizably through one member; returns whether that succeeded.
     pub async fn read_through(&self, member: usize) -> bool {
         let mut client = self.client(&self.members[member..=member], 0);
-        client.operate(PATIENCE / 4, |_, _| Request::Range(Range::default())).await
+        client.operate(PATIENCE / 4, |_| Request::Range(Range::default())).await
     }
 
     /// Tries once to make a member the leader and to read all keys through it. Returns whether the member led
@@ -248,43 +267,31 @@ impl History {
 
     /// Stops the clients, reads the final state through each running member, kills these members, and checks
     /// their data directories and the history. Members that do not run count as removed. If the variable
-    /// `QUORATE_EXPORT` names a folder, the history of Quorate is also written there.
+    /// `QUORATE_EXPORT` names a folder, the history is also written there.
     ///
     /// # Errors
     /// The history is not linearizable, a write was lost, a watcher missed an event,
-    /// a retrier failed, a data directory is damaged, or no member has the [`WHOLE_LOG`].
+    /// a retrier failed, or a data directory is damaged.
     pub async fn check(mut self, cluster: &mut Cluster) -> Result<Checked> {
         self.operating.take().expect("the load runs").stop().await?.ensure_success()?;
         let running: Vec<usize> = cluster.running().map(|(index, _)| index).collect();
         let finished = self.finish(&running).await;
-        let mut records = self.recorder.take_records();
+        let records = self.recorder.take_records();
         self.watching = None;
         let killed = cluster.kill_all();
         let members = || running.iter().map(|index| &cluster.members[*index]);
         let data_dirs: Vec<_> = members().map(|member| member.data_dir.clone()).collect();
-        let witness = if cluster.is_quorate() {
-            self.entries.witness(&data_dirs, &records)
-        } else {
-            etcd_log::forget_compactions(&mut records);
-            etcd_log::witness(&data_dirs, &records)
-        };
-        if let Err(error) = finished.and(killed) {
-            // A violation explains more than its consequences do.
-            if let Ok(Err(violation)) = witness.map(|witness| quorate_checker::check(&records, &witness)) {
-                bail!("{VIOLATION}: {violation}\nafterwards: {error:#}");
-            }
-            return Err(error);
-        }
-        if cluster.is_quorate() {
-            members().try_for_each(crate::member::Member::check_data)?;
-        }
-        let checked = Checked { records, witness: witness? };
-        if let Some(folder) = std::env::var_os("QUORATE_EXPORT").filter(|_| cluster.is_quorate()) {
+        let witness =
+            if cluster.is_quorate() { self.entries.witness(&data_dirs, &records) } else { Ok(None) };
+        let mut checked = Checked { records, witness: Witness::default() };
+        let has_read_logs = witness.map(|witness| checked.witness = witness.unwrap_or_default());
+        if let Some(folder) = std::env::var_os("QUORATE_EXPORT") {
             checked.export_into(&programs::workspace().join(folder))?;
         }
-        match quorate_checker::check(&checked.records, &checked.witness) {
-            Ok(statistics) => println!("linearizable: {statistics:?}"),
-            Err(violation) => bail!("{VIOLATION}: {violation}"),
+        // A violation explains more than its consequences do.
+        checked.verify().and(finished).and(killed).and(has_read_logs)?;
+        if cluster.is_quorate() {
+            members().try_for_each(crate::member::Member::check_data)?;
         }
         Ok(checked)
     }

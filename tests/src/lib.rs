@@ -31,6 +31,7 @@ pub mod usage;
 pub mod users;
 pub mod wait;
 pub mod watcher;
+pub mod wire;
 
 use anyhow::{Context as _, Result};
 

@@ -105,8 +105,10 @@ impl Member {
     }
 
     pub fn peer_url(&self) -> String {
-        let is_secure =
-            self.option("--listen-peer-urls").is_some_and(|url| url == format!("https://{}", self.peer));
+        let secure = format!("https://{}", self.peer);
+        let is_secure = ["--listen-peer-urls", "--initial-advertise-peer-urls"]
+            .iter()
+            .any(|option| self.option(option) == Some(&secure));
         format!("{}://{}", if is_secure { "https" } else { "http" }, self.peer)
     }
 

@@ -21,6 +21,20 @@ pub fn use_quorate(program: PathBuf) {
     QUORATE.set(program).expect("no program has been chosen yet");
 }
 
+/// Cargo's target directory.
+pub fn target() -> PathBuf {
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace().join("target"), PathBuf::from)
+}
+
+/// Builds `quorate` with an optimising profile, and passes it to [`use_quorate`].
+pub fn build_quorate(profile: &str) -> Result<()> {
+    let status =
+        cargo().args(["build", "--profile", profile, "-p", "node"]).current_dir(workspace()).status()?;
+    ensure!(status.success(), "building quorate ended with {status}");
+    use_quorate(std::path::absolute(target().join(profile).join("quorate"))?);
+    Ok(())
+}
+
 /// Path of the program `quorate`: the variable `QUORATE`, else the program that Cargo built with this test.
 pub fn quorate() -> Result<PathBuf> {
     if let Some(given) = QUORATE.get().cloned().or_else(|| std::env::var_os("QUORATE").map(PathBuf::from)) {

@@ -20,10 +20,11 @@ const CORE_DEPENDENCIES: [&str; 11] = [
 
 /// Each package with the packages that it must not depend on, directly or indirectly. The checker of
 /// histories stays independent of the product, and the product is built without the simulator.
-const UNREACHABLE: [(&str, &[&str]); 5] = [
+const UNREACHABLE: [(&str, &[&str]); 6] = [
     ("quorate-checker", &["quorate-core", "quorate-web", "quorate-node", "madsim"]),
     ("quorate-core", &["quorate-web", "quorate-node", "madsim", "tokio"]),
     ("quorate-web", &["quorate-node", "madsim", "quorate-checker"]),
+    ("chaos", &["madsim", "sim"]),
     ("sim", &["quorate-node", "fjall"]),
     ("node", &["madsim", "sim", "quorate-checker", "quorate-testkit"]),
 ];

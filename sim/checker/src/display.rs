@@ -1,8 +1,8 @@
 //! Requests, responses and watch events in words, one line each.
 
 use crate::history::{
-    Compare, Delivery, Event, KeyValue, Keys, Outcome, Put, Range, Refused, Relation, Request, Response,
-    SortOrder, SortTarget, Target, Txn, Watch,
+    Access, Compare, Delivery, Event, KeyValue, Keys, Outcome, Put, Range, Refused, Relation, Request,
+    Response, SortOrder, SortTarget, Target, Txn, Watch,
 };
 use std::fmt::{self, Display, Formatter};
 
@@ -25,6 +25,11 @@ fn key(bytes: &[u8]) -> String {
 fn value(bytes: &[u8]) -> String {
     let more = if bytes.len() > VALUE_BYTES_MAX { "…" } else { "" };
     format!("'{}{more}'", bytes[..bytes.len().min(VALUE_BYTES_MAX)].escape_ascii())
+}
+
+/// The value of a register.
+fn content(value: Option<&str>) -> &str {
+    value.unwrap_or("no value")
 }
 
 /// Writes the options that are set.
@@ -58,6 +63,14 @@ impl Display for Request {
             Self::LeaseRevoke { lease } => write!(f, "revoke lease {lease:x}"),
             Self::LeaseKeepAlive { lease } => write!(f, "keep lease {lease:x} alive"),
             Self::LeaseTimeToLive { lease } => write!(f, "get the time to live of lease {lease:x}"),
+            Self::Lock { name, lease } => write!(f, "lock {} with lease {lease:x}", key(name)),
+            Self::Register { name, access } => match access {
+                Access::Read => write!(f, "read {name}"),
+                Access::Write(to) => write!(f, "write {} to {name}", content(to.as_deref())),
+                Access::Swap { from, to } => {
+                    write!(f, "swap {name} from {} to {}", content(from.as_deref()), content(to.as_deref()))
+                }
+            },
         }
     }
 }
@@ -178,6 +191,10 @@ impl Display for Response {
             Self::LeaseTime { seconds: Some((ttl_s, left_s)) } => write!(f, "{left_s} of {ttl_s} s are left"),
             Self::LeaseTime { seconds: None } => write!(f, "no such lease"),
             Self::Watch { revision } => write!(f, "open at revision {revision}"),
+            Self::Lock { revision } => write!(f, "held at revision {revision}"),
+            Self::Read(value) => f.write_str(content(value.as_deref())),
+            Self::Written(true) => write!(f, "written"),
+            Self::Written(false) => write!(f, "the comparison failed"),
         }
     }
 }

@@ -1,19 +1,128 @@
-//! Writes a history with its witness, for `sim/verify.py` and other verifiers.
-//!
-//! `docs/testing/reports.md` describes the format.
+//! Histories in a file, with one JSON object on each line. `docs/reference/histories.md` describes the format.
 
-use crate::history::Record;
-use crate::witness::Entry;
-use serde_json::json;
-use std::io::{self, Write};
+use crate::history::{Record, Store};
+use crate::operation::History;
+use crate::witness::{Entry, Step, Witness};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::fmt;
+use std::io::{self, BufRead, Write};
 
 const FORMAT: u32 = 1;
+/// The model needs memory for each revision that a recovery skips.
+const BUMP_MAX: i64 = 10_000_000;
+
+/// The first line of a history. The counts show if a file is cut off.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+enum Header {
+    History {
+        format: u32,
+        records: usize,
+        #[serde(default)]
+        entries: usize,
+        #[serde(default)]
+        store: Store,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+enum LogLine {
+    Entry(Entry),
+}
+
+/// A history from a file.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Saved {
+    pub records: Vec<Record>,
+    pub store: Store,
+    /// Has no entries if the order of the log is unknown.
+    pub witness: Witness,
+}
+
+/// The first line of a file that is malformed or cannot be read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BadLine {
+    /// From 1.
+    pub line: usize,
+    pub reason: String,
+}
+
+impl fmt::Display for BadLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {}: {}", self.line, self.reason)
+    }
+}
+
+impl std::error::Error for BadLine {}
 
 /// Writes one history.
-pub fn export(records: &[Record], entries: &[Entry], to: &mut dyn Write) -> io::Result<()> {
-    let header = json!({"History": {"format": FORMAT, "records": records.len(), "entries": entries.len()}});
-    writeln!(to, "{header}")?;
-    records.iter().try_for_each(|record| writeln!(to, "{}", serde_json::to_string(record)?))?;
-    entries.iter().try_for_each(|entry| writeln!(to, "{}", json!({"Entry": entry})))?;
+pub fn export(records: &[Record], store: Store, entries: &[Entry], to: &mut dyn Write) -> io::Result<()> {
+    write_line(
+        &Header::History { format: FORMAT, records: records.len(), entries: entries.len(), store },
+        to,
+    )?;
+    records.iter().try_for_each(|record| write_line(record, to))?;
+    entries.iter().try_for_each(|entry| write_line(&LogLine::Entry(*entry), to))?;
     to.flush()
+}
+
+fn write_line(line: &impl Serialize, to: &mut dyn Write) -> io::Result<()> {
+    writeln!(to, "{}", serde_json::to_string(line)?)
+}
+
+/// Reads all histories of a file. Empty lines are ignored.
+pub fn import(from: &mut dyn BufRead) -> Result<Vec<Saved>, BadLine> {
+    let (mut reader, mut all) = (Reader { lines: from.lines(), line: 0 }, Vec::new());
+    while let Some(Header::History { format, records, entries, store }) = reader.next()? {
+        if format != FORMAT {
+            return Err(reader.bad(format!("the format is {format}, but this program reads only {FORMAT}")));
+        }
+        let (mut saved, mut lines) = (Saved { store, ..Saved::default() }, Vec::new());
+        for _ in 0..records {
+            // The parser leaves spare room in each vector, and a copy has none.
+            saved.records.extend_from_slice(&[reader.announced()?]);
+            lines.push(reader.line);
+        }
+        History::gather(&saved.records)
+            .map_err(|bad| BadLine { line: lines[bad.place], reason: bad.reason })?;
+        for _ in 0..entries {
+            let LogLine::Entry(entry) = reader.announced()?;
+            if matches!(entry.step, Step::Bumped(revisions) if !(0..=BUMP_MAX).contains(&revisions)) {
+                return Err(reader.bad(format!("`Bumped` must be between 0 and {BUMP_MAX}")));
+            }
+            saved.witness.entries.push(entry);
+        }
+        all.push(saved);
+    }
+    Ok(all)
+}
+
+struct Reader<'a> {
+    lines: io::Lines<&'a mut dyn BufRead>,
+    line: usize,
+}
+
+impl Reader<'_> {
+    fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, BadLine> {
+        while let Some(text) = self.lines.next() {
+            self.line += 1;
+            let text = text.map_err(|error| self.bad(error.to_string()))?;
+            if !text.trim().is_empty() {
+                // The parser sees each line alone.
+                let bad =
+                    |error: serde_json::Error| self.bad(error.to_string().replace("line 1 column", "column"));
+                return serde_json::from_str(&text).map(Some).map_err(bad);
+            }
+        }
+        Ok(None)
+    }
+
+    fn announced<T: DeserializeOwned>(&mut self) -> Result<T, BadLine> {
+        self.next()?
+            .ok_or_else(|| self.bad("the file ends, but its `History` line announces more lines".into()))
+    }
+
+    fn bad(&self, reason: String) -> BadLine {
+        BadLine { line: self.line, reason }
+    }
 }

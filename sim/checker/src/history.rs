@@ -6,7 +6,7 @@
 //! received a response, under one lock.
 //!
 //! Every written value contains the id of its operation, so an unknown outcome becomes known when the value
-//! is read. A history begins with an empty store, and every compaction is one of its operations.
+//! is read. [`Store`] says which other changes the store may have.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,17 @@ pub type ClientId = u32;
 pub type Nanos = u64;
 pub type Key = Vec<u8>;
 pub type Value = Vec<u8>;
+
+/// The users of the store in which a history was recorded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum Store {
+    /// The store was empty, and all its writes and compactions are operations of the history.
+    #[default]
+    Exclusive,
+    /// Other clients write other keys, and may compact. The keys of the history have never existed before, and
+    /// one of its reads has returned before its first write.
+    Shared,
+}
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Record {
@@ -31,6 +42,12 @@ pub enum Record {
     Delivered { watch: OpId, at: Nanos, delivery: Delivery },
     /// A fault was injected. For human readers only.
     Fault { at: Nanos, what: String },
+    /// The last fault has ended. For human readers only.
+    Healed { at: Nanos },
+    /// The cluster had to serve, but did not. `operations` are some of the attempts.
+    Unavailable { at: Nanos, operations: Vec<OpId>, what: String },
+    /// The run has tested less than it should, so the history does not count as valid.
+    Incomplete { at: Nanos, what: String },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -57,10 +74,11 @@ pub enum Refused {
 /// `end`: `None` for the single key, `Some(vec![])` for all keys from `key` on, otherwise the range `[key,
 /// end)`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Keys {
     #[serde(with = "text")]
     pub key: Key,
-    #[serde(with = "optional_text")]
+    #[serde(default, with = "optional_text")]
     pub end: Option<Key>,
 }
 
@@ -90,9 +108,35 @@ pub enum Request {
     LeaseTimeToLive {
         lease: i64,
     },
+    /// A call of the lock service. It creates the [`lock_key`], and returns when that is the oldest key of the
+    /// lock. A call that fails may delete the key again. Only [`crate::search`] supports it.
+    Lock {
+        #[serde(with = "text")]
+        name: Key,
+        lease: i64,
+    },
+    /// An access to a value without revisions, such as a key of the v2 API. Each register begins without a
+    /// value. Only [`crate::search`] checks it.
+    Register {
+        name: String,
+        access: Access,
+    },
+}
+
+/// An operation on a register. `None` stands for no value.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Access {
+    Read,
+    Write(Option<String>),
+    /// Compare-and-swap.
+    Swap {
+        from: Option<String>,
+        to: Option<String>,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Range {
     pub keys: Keys,
     pub revision: i64,
@@ -102,20 +146,14 @@ pub struct Range {
     pub serializable: bool,
     pub keys_only: bool,
     pub count_only: bool,
-    #[serde(default)]
     pub order: Order,
     /// Keys created after this revision are left out; 0: no limit.
-    #[serde(default)]
     pub max_create_revision: i64,
     /// The other filters of the API; 0: no limit.
-    #[serde(default)]
     pub min_create_revision: i64,
-    #[serde(default)]
     pub min_mod_revision: i64,
-    #[serde(default)]
     pub max_mod_revision: i64,
     /// Any order of the API. If it is set, `order` is ignored.
-    #[serde(default)]
     pub sort: Option<(SortTarget, SortOrder)>,
 }
 
@@ -146,6 +184,7 @@ pub enum Order {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Put {
     #[serde(with = "text")]
     pub key: Key,
@@ -159,12 +198,14 @@ pub struct Put {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct DeleteRange {
     pub keys: Keys,
     pub prev_kv: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Txn {
     pub compare: Vec<Compare>,
     pub success: Vec<Request>,
@@ -196,6 +237,7 @@ pub enum Target {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Watch {
     pub keys: Keys,
     /// 0: from the next change on.
@@ -246,9 +288,18 @@ pub enum Response {
     Watch {
         revision: i64,
     },
+    /// The caller holds the lock at this revision.
+    Lock {
+        revision: i64,
+    },
+    /// The value of a register.
+    Read(Option<String>),
+    /// Whether a register was written. `false`: the comparison of a swap has failed.
+    Written(bool),
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct KeyValue {
     #[serde(with = "text")]
     pub key: Key,
@@ -279,6 +330,48 @@ pub struct Event {
     /// For a deletion, only the key and the mod revision are valid.
     pub kv: KeyValue,
     pub prev_kv: Option<KeyValue>,
+}
+
+/// The key with which the owner of a lease waits for a lock, and holds it. Its create revision is the fencing
+/// token.
+#[must_use]
+pub fn lock_key(name: &[u8], lease: i64) -> Key {
+    [name, format!("/{lease:x}").as_bytes()].concat()
+}
+
+impl Record {
+    #[must_use]
+    pub const fn at(&self) -> Nanos {
+        let (Self::Invoke { at, .. }
+        | Self::Return { at, .. }
+        | Self::Attached { at, .. }
+        | Self::Delivered { at, .. }
+        | Self::Fault { at, .. }
+        | Self::Healed { at }
+        | Self::Unavailable { at, .. }
+        | Self::Incomplete { at, .. }) = self;
+        *at
+    }
+}
+
+impl Watch {
+    /// Whether the watch must deliver such a change.
+    #[must_use]
+    pub fn wants(&self, key: &[u8], deleted: bool) -> bool {
+        !(if deleted { self.no_delete } else { self.no_put }) && self.keys.contains(key)
+    }
+}
+
+impl Delivery {
+    /// The revision through which the watch has now delivered everything.
+    #[must_use]
+    pub fn through(&self) -> Option<i64> {
+        match self {
+            Self::Events { events, .. } => events.last().map(|event| event.kv.mod_revision),
+            Self::Progress { revision } => Some(*revision),
+            Self::Compacted { .. } | Self::Closed => None,
+        }
+    }
 }
 
 impl Default for Keys {
@@ -333,9 +426,44 @@ impl Request {
             | Self::LeaseGrant { .. }
             | Self::LeaseRevoke { .. } => true,
             Self::Txn(txn) => txn.success.iter().chain(&txn.failure).any(|op| !matches!(op, Self::Range(_))),
-            Self::Range(_) | Self::Watch(_) | Self::LeaseKeepAlive { .. } | Self::LeaseTimeToLive { .. } => {
-                false
+            Self::Range(_)
+            | Self::Watch(_)
+            | Self::LeaseKeepAlive { .. }
+            | Self::LeaseTimeToLive { .. }
+            | Self::Lock { .. }
+            | Self::Register { .. } => false,
+        }
+    }
+
+    /// The request itself, or for a txn the operations of all its branches.
+    pub(crate) fn parts(&self) -> Vec<&Self> {
+        match self {
+            Self::Txn(txn) => txn.success.iter().chain(&txn.failure).flat_map(Self::parts).collect(),
+            _ => vec![self],
+        }
+    }
+
+    /// Like [`Self::parts`], but only those that were executed, each with its response.
+    pub(crate) fn executed<'a>(&'a self, response: &'a Response) -> Vec<(&'a Self, &'a Response)> {
+        match (self, response) {
+            (Self::Txn(txn), Response::Txn { succeeded, responses, .. }) => {
+                let branch = if *succeeded { &txn.success } else { &txn.failure };
+                branch.iter().zip(responses).flat_map(|(part, response)| part.executed(response)).collect()
             }
+            _ => vec![(self, response)],
+        }
+    }
+
+    /// The lease that this request names. Not for txns.
+    pub(crate) fn lease(&self) -> Option<i64> {
+        match self {
+            Self::Put(Put { lease, .. })
+            | Self::LeaseGrant { lease, .. }
+            | Self::LeaseRevoke { lease }
+            | Self::LeaseKeepAlive { lease }
+            | Self::LeaseTimeToLive { lease }
+            | Self::Lock { lease, .. } => Some(*lease).filter(|lease| *lease != 0),
+            _ => None,
         }
     }
 }
@@ -351,8 +479,20 @@ impl Response {
             | Self::Compact { revision }
             | Self::LeaseGrant { revision, .. }
             | Self::LeaseRevoke { revision }
+            | Self::Lock { revision }
             | Self::Watch { revision } => *revision,
-            Self::LeaseTime { .. } => 0,
+            Self::LeaseTime { .. } | Self::Read(_) | Self::Written(_) => 0,
+        }
+    }
+
+    /// Whether the response shows that its operation has made its revision.
+    #[must_use]
+    pub fn has_written(&self) -> bool {
+        match self {
+            Self::Put { .. } => true,
+            Self::DeleteRange { deleted, .. } => *deleted > 0,
+            Self::Txn { responses, .. } => responses.iter().any(Self::has_written),
+            _ => false,
         }
     }
 }
@@ -361,6 +501,12 @@ impl Keys {
     #[must_use]
     pub fn one(key: impl Into<Key>) -> Self {
         Self { key: key.into(), end: None }
+    }
+
+    /// The keys that begin with `folder` and a slash.
+    #[must_use]
+    pub fn below(folder: &[u8]) -> Self {
+        Self { key: [folder, b"/"].concat(), end: Some([folder, b"0"].concat()) }
     }
 
     #[must_use]
@@ -382,6 +528,9 @@ mod text {
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
         let text = String::deserialize(deserializer)?;
+        if text.is_ascii() {
+            return Ok(text.into_bytes());
+        }
         text.chars()
             .map(|c| u8::try_from(c).map_err(|_| D::Error::custom(format!("character {c:?} is not a byte"))))
             .collect()

@@ -1,5 +1,6 @@
 //! Checks histories of clients. It depends neither on the store nor on the simulator, so it also checks
-//! histories of real processes.
+//! histories of real processes. [`check`] verifies the order of the cluster's log. [`search`] needs only the
+//! history.
 //!
 //! ```
 //! use quorate_checker::{Entry, Step, Witness, check, history::*};
@@ -15,13 +16,14 @@
 //! ```
 
 mod display;
-mod export;
+mod file;
 pub mod history;
 pub mod lease;
 mod log_order;
 pub mod model;
 mod operation;
 mod placement;
+mod search;
 mod stats;
 mod violation;
 mod watch;
@@ -32,12 +34,13 @@ mod tests;
 #[cfg(test)]
 mod wgl;
 
-pub use export::export;
+pub use file::{BadLine, Saved, export, import};
+pub use search::{BUDGET, search};
 pub use stats::Stats;
-pub use violation::{Property, Violation};
+pub use violation::{Failure, Property, Violation};
 pub use witness::{Entry, Step, Witness};
 
-use history::Record;
+use history::{Record, Store};
 use log_order::LogOrder;
 use operation::History;
 
@@ -49,6 +52,6 @@ pub fn check(records: &[Record], witness: &Witness) -> Result<Stats, Violation> 
     let history = History::gather(records)?;
     let log = LogOrder::replay(&history, witness)?;
     let steps = placement::check(&history, &log)?;
-    let watches = watch::check(&history, &log.model)?;
+    let watches = watch::check(&history, &log.model, Store::Exclusive)?;
     Ok(Stats::new(&history, &log, watches, steps))
 }

@@ -66,13 +66,41 @@ impl<'a> LogOrder<'a> {
         Ok(log)
     }
 
+    /// An order that a search has found and replayed. Each place is a revision of the model. `authors` has for
+    /// each revision the earliest call that can have made it, and its operation if that was acknowledged.
+    pub(crate) fn of_revisions(
+        history: &'a History<'a>,
+        model: Model,
+        authors: &[(Place, Option<usize>)],
+    ) -> Self {
+        let (mut places, mut called) = (vec![None; history.operations.len()], vec![0]);
+        for (before, &(call, operation)) in authors.iter().enumerate() {
+            called.push(call.max(called[before]));
+            if let Some(operation) = operation {
+                places[operation] = Some(before + 1);
+            }
+        }
+        let revisions = (model.first()..=model.revision()).collect();
+        Self {
+            history,
+            entries: &[],
+            model,
+            places,
+            revisions,
+            floors: Vec::new(),
+            called,
+            no_space: false,
+            steps: 0,
+        }
+    }
+
     /// The newest revision.
     pub(crate) fn last(&self) -> i64 {
         self.model.revision()
     }
 
     pub(crate) fn end(&self) -> LogPlace {
-        self.entries.len()
+        self.revisions.len() - 1
     }
 
     /// The first place with `revision`, which must exist.
@@ -107,6 +135,9 @@ impl<'a> LogOrder<'a> {
 
     /// The entries around a place, as text.
     pub(crate) fn around(&self, place: LogPlace) -> String {
+        if self.entries.is_empty() {
+            return String::new();
+        }
         let from = place.saturating_sub(SHOWN_AROUND + 1);
         let until = (place + SHOWN_AROUND).min(self.entries.len());
         let mut text = String::from("\n  the log around this entry:");
@@ -278,23 +309,14 @@ impl<'a> LogOrder<'a> {
 
 /// Whether the request needs space in any branch.
 fn puts(request: &Request) -> bool {
-    match request {
-        Request::Put(_) | Request::LeaseGrant { .. } => true,
-        Request::Txn(txn) => txn.success.iter().chain(&txn.failure).any(puts),
-        _ => false,
-    }
+    request.parts().iter().any(|part| matches!(part, Request::Put(_) | Request::LeaseGrant { .. }))
 }
 
 /// The oldest past revision that a successful operation read, if any.
-fn oldest_read(request: &Request, response: &Response) -> Option<i64> {
-    match (request, response) {
-        (Request::Range(range), _) => Some(range.revision).filter(|&revision| revision > 0),
-        (Request::Txn(txn), Response::Txn { succeeded, responses, .. }) => {
-            let branch = if *succeeded { &txn.success } else { &txn.failure };
-            branch.iter().zip(responses).filter_map(|(op, response)| oldest_read(op, response)).min()
-        }
-        _ => None,
-    }
+pub(crate) fn oldest_read(request: &Request, response: &Response) -> Option<i64> {
+    let revision =
+        |(part, _): (&Request, _)| if let Request::Range(range) = part { range.revision } else { 0 };
+    request.executed(response).into_iter().map(revision).filter(|revision| *revision > 0).min()
 }
 
 /// Compares two responses, except for the revision of a nested txn.

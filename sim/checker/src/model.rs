@@ -16,6 +16,8 @@ pub const NEVER_COMPACTED: i64 = -1;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Model {
+    /// The revision before the first change.
+    first: i64,
     revision: i64,
     compacted: i64,
     index: BTreeMap<Key, usize>,
@@ -27,6 +29,8 @@ pub struct Model {
     starts: Vec<usize>,
     /// The current leases. Past ones are not needed.
     leases: BTreeSet<i64>,
+    /// The keys that have ever had each lease.
+    leased: BTreeMap<i64, BTreeSet<Key>>,
     /// See [`Self::bumps`].
     bumps: Vec<i64>,
 }
@@ -42,6 +46,7 @@ pub struct Evaluation {
 impl Default for Model {
     fn default() -> Self {
         Self {
+            first: FIRST_REVISION,
             revision: FIRST_REVISION,
             compacted: NEVER_COMPACTED,
             index: BTreeMap::new(),
@@ -49,12 +54,22 @@ impl Default for Model {
             changes: Vec::new(),
             starts: Vec::new(),
             leases: BTreeSet::new(),
+            leased: BTreeMap::new(),
             bumps: Vec::new(),
         }
     }
 }
 
 impl Model {
+    /// A store at this revision, with these leases and without keys.
+    pub(crate) fn starting_at(first: i64, leases: BTreeSet<i64>) -> Self {
+        Self { first, revision: first, leases, ..Self::default() }
+    }
+
+    pub(crate) const fn first(&self) -> i64 {
+        self.first
+    }
+
     #[must_use]
     pub const fn revision(&self) -> i64 {
         self.revision
@@ -82,10 +97,10 @@ impl Model {
     }
 
     /// The keys with this lease at the newest revision, in ascending order.
-    fn keys_of(&self, lease: i64) -> impl Iterator<Item = Key> {
-        let attached =
-            move |place: usize| self.live(place, self.revision).is_some_and(|version| version.lease == lease);
-        self.index.iter().filter(move |(_, place)| attached(**place)).map(|(key, _)| key.clone())
+    pub(crate) fn keys_of(&self, lease: i64) -> impl Iterator<Item = Key> {
+        let is_attached =
+            move |key: &&Key| self.live(self.index[*key], self.revision).is_some_and(|kv| kv.lease == lease);
+        self.leased.get(&lease).into_iter().flatten().filter(is_attached).cloned()
     }
 
     /// The response and the changes of `request` at revision `at`, if everything below `floor` is compacted.
@@ -98,14 +113,26 @@ impl Model {
     }
 
     /// Makes `changes` the next revision.
-    fn commit(&mut self, changes: Vec<KeyValue>) {
+    pub(crate) fn commit(&mut self, changes: Vec<KeyValue>) {
         self.revision += 1;
         self.starts.push(self.changes.len());
         for kv in changes {
             let place = *self.index.entry(kv.key.clone()).or_insert(self.keys.len());
             self.keys.resize_with(self.index.len(), Vec::new);
             self.changes.push((place, self.keys[place].len()));
+            if kv.lease != 0 {
+                self.leased.entry(kv.lease).or_default().insert(kv.key.clone());
+            }
             self.keys[place].push(kv);
+        }
+    }
+
+    /// Undoes each [`Self::commit`] after `revision`.
+    pub(crate) fn rewind(&mut self, revision: i64) {
+        while self.revision > revision {
+            let start = self.starts.pop().expect("the revision was committed");
+            self.changes.drain(start..).for_each(|(place, _)| drop(self.keys[place].pop()));
+            self.revision -= 1;
         }
     }
 
@@ -113,7 +140,7 @@ impl Model {
     pub fn bump(&mut self, revisions: i64) -> i64 {
         self.revision += revisions;
         self.compacted = self.revision;
-        let count = usize::try_from(self.revision - FIRST_REVISION).expect("only raised");
+        let count = usize::try_from(self.revision - self.first).expect("only raised");
         self.starts.resize(count, self.changes.len());
         self.bumps.push(self.revision);
         self.revision
@@ -152,7 +179,7 @@ impl Model {
 
     fn changes_of(&self, revision: i64) -> &[(usize, usize)] {
         let Some(place) =
-            usize::try_from(revision - FIRST_REVISION - 1).ok().filter(|&place| place < self.starts.len())
+            usize::try_from(revision - self.first - 1).ok().filter(|&place| place < self.starts.len())
         else {
             return &[];
         };
@@ -177,7 +204,11 @@ impl Model {
     }
 
     /// The existing keys of a range at revision `at`, in ascending order.
-    fn live_in<'a>(&'a self, keys: &'a Keys, at: i64) -> Box<dyn Iterator<Item = &'a KeyValue> + 'a> {
+    pub(crate) fn live_in<'a>(
+        &'a self,
+        keys: &'a Keys,
+        at: i64,
+    ) -> Box<dyn Iterator<Item = &'a KeyValue> + 'a> {
         let live = move |(_, &place): (&Key, &usize)| self.live(place, at);
         match &keys.end {
             None => Box::new(self.index.get_key_value(&keys.key).and_then(live).into_iter()),
@@ -209,9 +240,11 @@ impl Model {
             Request::Txn(txn) => {
                 self.branch(txn, at).1.iter().try_for_each(|op| self.validate(op, at, floor, in_writing_txn))
             }
-            Request::Watch(_) | Request::LeaseKeepAlive { .. } | Request::LeaseTimeToLive { .. } => {
-                Err(Refused::Other("not a step of the model".into()))
-            }
+            Request::Watch(_)
+            | Request::LeaseKeepAlive { .. }
+            | Request::LeaseTimeToLive { .. }
+            | Request::Lock { .. }
+            | Request::Register { .. } => Err(Refused::Other("not a step of the model".into())),
             _ => Ok(()),
         }
     }
@@ -267,7 +300,7 @@ fn sort(kvs: &mut [KeyValue], target: SortTarget, order: SortOrder) {
     });
 }
 
-const fn is_deletion(kv: &KeyValue) -> bool {
+pub(crate) const fn is_deletion(kv: &KeyValue) -> bool {
     kv.version == 0
 }
 
@@ -303,7 +336,11 @@ impl Execution<'_> {
                 }
                 Response::LeaseRevoke { revision: self.revision() }
             }
-            Request::Watch(_) | Request::LeaseKeepAlive { .. } | Request::LeaseTimeToLive { .. } => {
+            Request::Watch(_)
+            | Request::LeaseKeepAlive { .. }
+            | Request::LeaseTimeToLive { .. }
+            | Request::Lock { .. }
+            | Request::Register { .. } => {
                 unreachable!("validated before")
             }
         }

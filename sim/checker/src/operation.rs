@@ -8,7 +8,7 @@ use std::fmt;
 /// The place of a record in the history, which serves as its time: see [`crate::history`].
 pub(crate) type Place = usize;
 /// An operation with unknown outcome may take effect at any time after its call.
-const NEVER: Place = usize::MAX;
+pub(crate) const NEVER: Place = usize::MAX;
 
 #[derive(Debug)]
 pub(crate) struct Operation<'a> {
@@ -30,6 +30,12 @@ pub(crate) struct WatchRun<'a> {
 }
 
 impl WatchRun<'_> {
+    /// The first revision that the watch must deliver.
+    pub(crate) fn start(&self) -> i64 {
+        let next = self.created.map_or(i64::MAX, |(_, revision)| revision.saturating_add(1));
+        if self.request.start_revision > 0 { self.request.start_revision } else { next }
+    }
+
     /// When the client saw which revision.
     pub(crate) fn sightings(&self) -> impl Iterator<Item = (Place, i64)> {
         let delivered = self.deliveries.iter().filter_map(|(place, delivery)| match delivery {
@@ -43,6 +49,8 @@ impl WatchRun<'_> {
 #[derive(Debug, Default)]
 pub(crate) struct History<'a> {
     pub(crate) operations: Vec<Operation<'a>>,
+    /// Operations that have no revision: keepalives, time-to-live requests and accesses to registers.
+    pub(crate) aside: Vec<Operation<'a>>,
     pub(crate) watches: Vec<WatchRun<'a>>,
     /// When each client connected to another member or incarnation.
     pub(crate) attached: Vec<(Place, ClientId)>,
@@ -51,23 +59,24 @@ pub(crate) struct History<'a> {
 }
 
 impl<'a> History<'a> {
-    pub(crate) fn gather(records: &'a [Record]) -> Result<Self, Violation> {
+    pub(crate) fn gather(records: &'a [Record]) -> Result<Self, Malformed> {
         let mut history = Self { moments: vec![None; records.len()], ..Self::default() };
         let mut known: HashMap<OpId, Slot> = HashMap::new();
         let mut now: Nanos = 0;
         for (place, record) in records.iter().enumerate() {
-            let (Record::Invoke { at, .. }
-            | Record::Return { at, .. }
-            | Record::Attached { at, .. }
-            | Record::Delivered { at, .. }
-            | Record::Fault { at, .. }) = record;
-            if *at < now {
-                let text = format!("record {place} has the time {at} ns, but follows a record with {now} ns");
-                return Err(Violation::new(Property::WellFormed, [], None, text));
+            let at = record.at();
+            if at < now {
+                let reason = format!("a record with the time {at} ns follows one with {now} ns");
+                return Err(Malformed { place, op: None, reason });
             }
-            now = *at;
+            now = at;
+            let malformed =
+                |op, what: &str| Malformed { place, op: Some(op), reason: format!("operation {op} {what}") };
             match record {
                 Record::Invoke { op, client, request, .. } => {
+                    let (id, client, outcome) = (*op, *client, &Outcome::Unknown);
+                    let operation =
+                        Operation { id, client, called: place, returned: NEVER, request, outcome };
                     let slot = match request {
                         Request::Watch(request) => {
                             history.watches.push(WatchRun {
@@ -78,17 +87,15 @@ impl<'a> History<'a> {
                             });
                             Slot::Watch(history.watches.len() - 1)
                         }
-                        Request::LeaseKeepAlive { .. } | Request::LeaseTimeToLive { .. } => Slot::Aside,
+                        Request::LeaseKeepAlive { .. }
+                        | Request::LeaseTimeToLive { .. }
+                        | Request::Register { .. } => {
+                            history.aside.push(operation);
+                            Slot::Aside(history.aside.len() - 1)
+                        }
                         _ => {
                             history.moments[place] = Some(history.operations.len());
-                            history.operations.push(Operation {
-                                id: *op,
-                                client: *client,
-                                called: place,
-                                returned: NEVER,
-                                request,
-                                outcome: &Outcome::Unknown,
-                            });
+                            history.operations.push(operation);
                             Slot::Operation(history.operations.len() - 1)
                         }
                     };
@@ -116,7 +123,13 @@ impl<'a> History<'a> {
                             *created = Some((place, response.revision()));
                         }
                     }
-                    Some(Slot::Aside) => {}
+                    Some(Slot::Aside(slot)) => {
+                        let operation = &mut history.aside[*slot];
+                        known.insert(*op, Slot::Returned);
+                        if *outcome != Outcome::Unknown {
+                            (operation.outcome, operation.returned) = (outcome, place);
+                        }
+                    }
                     Some(Slot::Returned) => return Err(malformed(*op, "returned twice")),
                     None => return Err(malformed(*op, "returned but was never invoked")),
                 },
@@ -125,7 +138,10 @@ impl<'a> History<'a> {
                     _ => return Err(malformed(*watch, "delivered but was never invoked")),
                 },
                 Record::Attached { client, .. } => history.attached.push((place, *client)),
-                Record::Fault { .. } => {}
+                Record::Fault { .. }
+                | Record::Healed { .. }
+                | Record::Unavailable { .. }
+                | Record::Incomplete { .. } => {}
             }
         }
         Ok(history)
@@ -149,13 +165,22 @@ impl<'a> Operation<'a> {
 enum Slot {
     Operation(usize),
     Watch(usize),
-    /// Not a step of the sequential model.
-    Aside,
+    Aside(usize),
     Returned,
 }
 
-fn malformed(op: OpId, what: &str) -> Violation {
-    Violation::new(Property::WellFormed, [op], None, format!("operation {op} {what}"))
+/// A record that does not fit the records before it.
+#[derive(Debug)]
+pub(crate) struct Malformed {
+    pub(crate) place: Place,
+    op: Option<OpId>,
+    pub(crate) reason: String,
+}
+
+impl From<Malformed> for Violation {
+    fn from(Malformed { op, reason, .. }: Malformed) -> Self {
+        Self::new(Property::WellFormed, op.as_slice(), None, reason)
+    }
 }
 
 /// An operation in one line.

@@ -53,6 +53,28 @@ pub enum Property {
     /// Watch: it is cancelled because of a compaction only if it still needed a compacted event, and delivers
     /// nothing afterwards.
     WatchCancel,
+    /// A lease lasts for its time to live, ends only once, and takes its keys with it.
+    Lease,
+    /// A lock belongs to the oldest of its keys, so it has one holder, and fencing tokens grow.
+    Lock,
+    /// The accesses to a register are linearizable.
+    Register,
+    /// A connected majority without faults serves, and its leases expire.
+    Availability,
+}
+
+/// The reason why a history is not known to be valid.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Failure {
+    Violation(Violation),
+    /// With the reason in words.
+    Undecided(String),
+}
+
+impl From<Violation> for Failure {
+    fn from(violation: Violation) -> Self {
+        Self::Violation(violation)
+    }
 }
 
 impl fmt::Display for Violation {

@@ -6,7 +6,7 @@
 //! watch is a new watch from the revision after the last event.
 
 use crate::display::List;
-use crate::history::{Delivery, Event, KeyValue, OpId, Outcome, Request, Watch};
+use crate::history::{Delivery, Event, KeyValue, OpId, Outcome, Request, Store};
 use crate::model::Model;
 use crate::operation::{History, Place, WatchRun, short};
 use crate::violation::{Checked, Property, Violation};
@@ -21,7 +21,7 @@ pub(crate) struct WatchCounters {
     pub(crate) steps: u64,
 }
 
-pub(crate) fn check(history: &History<'_>, model: &Model) -> Checked<WatchCounters> {
+pub(crate) fn check(history: &History<'_>, model: &Model, store: Store) -> Checked<WatchCounters> {
     let compactions: Vec<_> = history
         .operations
         .iter()
@@ -34,7 +34,8 @@ pub(crate) fn check(history: &History<'_>, model: &Model) -> Checked<WatchCounte
         .collect();
     let mut counters = WatchCounters::default();
     for watch in &history.watches {
-        WatchCheck::new(watch, model, &compactions)?.run(&mut counters)?;
+        WatchCheck::new(watch, model, (store == Store::Exclusive).then_some(&compactions))?
+            .run(&mut counters)?;
     }
     Ok(counters)
 }
@@ -42,8 +43,8 @@ pub(crate) fn check(history: &History<'_>, model: &Model) -> Checked<WatchCounte
 struct WatchCheck<'a> {
     watch: &'a WatchRun<'a>,
     model: &'a Model,
-    /// Compactions that had or may have had an effect: revision and call.
-    compactions: &'a [(i64, Place)],
+    /// Compactions that had or may have had an effect: revision and call. `None`: other clients may compact.
+    compactions: Option<&'a [(i64, Place)]>,
     from: i64,
     /// Everything before this revision has been delivered.
     needed: i64,
@@ -53,13 +54,16 @@ struct WatchCheck<'a> {
 }
 
 impl<'a> WatchCheck<'a> {
-    fn new(watch: &'a WatchRun<'a>, model: &'a Model, compactions: &'a [(i64, Place)]) -> Checked<Self> {
+    fn new(
+        watch: &'a WatchRun<'a>,
+        model: &'a Model,
+        compactions: Option<&'a [(i64, Place)]>,
+    ) -> Checked<Self> {
         if watch.created.is_none() && !watch.deliveries.is_empty() {
             let text = format!("watch {} delivered a response before it was created", watch.id);
             return Err(Violation::new(Property::WellFormed, [watch.id], None, text));
         }
-        let created = watch.created.map_or(i64::MAX - 1, |(_, revision)| revision);
-        let from = if watch.request.start_revision > 0 { watch.request.start_revision } else { created + 1 };
+        let from = watch.start();
         Ok(Self { watch, model, compactions, from, needed: from, searched: from, over: false })
     }
 
@@ -84,8 +88,8 @@ impl<'a> WatchCheck<'a> {
         {
             counters.behind.push((self.watch.id, revision));
         }
-        counters.steps +=
-            self.watch.deliveries.len() as u64 + u64::try_from(self.searched - self.from).unwrap_or(0);
+        counters.steps += self.watch.deliveries.len() as u64
+            + u64::try_from(self.searched - self.from.max(self.model.first())).unwrap_or(0);
         Ok(())
     }
 
@@ -129,7 +133,7 @@ impl<'a> WatchCheck<'a> {
 
     /// Compares the events of one revision with the model's.
     fn check_group(&self, number: usize, place: Place, revision: i64, group: &[Event]) -> Checked {
-        let is_wanted = |event: &Event| wants(self.watch.request, &event.kv.key, event.deleted);
+        let is_wanted = |event: &Event| self.watch.request.wants(&event.kv.key, event.deleted);
         let due = Vec::from_iter(self.model.events(revision).filter(is_wanted));
         if due.len() != group.len() || !due.iter().zip(group).all(|(due, got)| same_change(due, got)) {
             let found = |event: &Event| due.iter().any(|due| same_change(due, event));
@@ -159,8 +163,7 @@ impl<'a> WatchCheck<'a> {
         let revision = due.kv.mod_revision;
         let expected: Option<&KeyValue> = due.prev_kv.as_ref().filter(|_| self.watch.request.prev_kv);
         // After a compaction, the previous value cannot be read any more.
-        let compacted =
-            || self.compactions.iter().any(|&(floor, called)| floor >= revision && called < place);
+        let compacted = || self.may_be_compacted(place, |floor| floor >= revision);
         if got.prev_kv.as_ref() == expected || got.prev_kv.is_none() && compacted() {
             return Ok(());
         }
@@ -171,6 +174,11 @@ impl<'a> WatchCheck<'a> {
             List(expected.as_slice())
         );
         Err(self.violation(Property::WatchPreviousValue, Some(revision), text))
+    }
+
+    /// Whether a compaction at a fitting revision can have happened before `place`.
+    fn may_be_compacted(&self, place: Place, fits: impl Fn(i64) -> bool) -> bool {
+        self.compactions.is_none_or(|all| all.iter().any(|&(floor, called)| fits(floor) && called < place))
     }
 
     fn on_progress(&mut self, revision: i64) -> Checked {
@@ -191,7 +199,7 @@ impl<'a> WatchCheck<'a> {
 
     fn on_compacted(&mut self, place: Place, compact_revision: i64) -> Checked {
         self.over = true;
-        if !self.compactions.iter().any(|&(floor, called)| floor == compact_revision && called < place) {
+        if !self.may_be_compacted(place, |floor| floor == compact_revision) {
             let text =
                 format!("was cancelled because of a compaction at {compact_revision}, which never happened");
             return Err(self.violation(Property::WatchCancel, Some(compact_revision), text));
@@ -213,9 +221,9 @@ impl<'a> WatchCheck<'a> {
             let unwanted = |deleted| if deleted { request.no_delete } else { request.no_put };
             return self.model.next_change(&request.keys.key, self.needed, |deleted| !unwanted(deleted));
         }
-        self.searched = self.searched.max(self.needed);
+        self.searched = self.searched.max(self.needed).max(self.model.first());
         while self.searched <= self.model.revision() {
-            if self.model.changed_keys(self.searched).any(|(key, deleted)| wants(request, key, deleted)) {
+            if self.model.changed_keys(self.searched).any(|(key, deleted)| request.wants(key, deleted)) {
                 return Some(self.searched);
             }
             self.searched += 1;
@@ -237,7 +245,8 @@ impl<'a> WatchCheck<'a> {
         } else if let Some(due) = due.filter(|&due| due < revision) {
             let later = self.events_of(number).any(|event| event.kv.mod_revision == due);
             let property = if later { Property::WatchOrdered } else { Property::WatchReliable };
-            (property, format!("the change of revision {due} is missing"))
+            let text = format!("delivered {}; the change of revision {due} is missing", short(event));
+            return self.violation(property, Some(due), text);
         } else {
             (Property::WatchReliable, "there was no such change, or the watch did not request it".into())
         };
@@ -254,7 +263,7 @@ impl<'a> WatchCheck<'a> {
     }
 }
 
-fn events(delivery: &Delivery) -> &[Event] {
+pub(crate) fn events(delivery: &Delivery) -> &[Event] {
     if let Delivery::Events { events, .. } = delivery { events } else { &[] }
 }
 
@@ -264,9 +273,4 @@ fn same_change(a: &Event, b: &Event) -> bool {
         && a.kv.key == b.kv.key
         && a.kv.mod_revision == b.kv.mod_revision
         && (a.deleted || a.kv == b.kv)
-}
-
-/// Whether a watch must deliver such a change.
-pub(crate) fn wants(watch: &Watch, key: &[u8], deleted: bool) -> bool {
-    !(if deleted { watch.no_delete } else { watch.no_put }) && watch.keys.contains(key)
 }

@@ -4,7 +4,7 @@
 //! history, one of the two is wrong.
 
 use crate::history::OpId;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Witness {
@@ -12,14 +12,14 @@ pub struct Witness {
     pub entries: Vec<Entry>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Entry {
     /// The index in the log. Indexes ascend.
     pub index: u64,
     pub step: Step,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Step {
     /// An operation of a client, with any outcome.
     Operation(OpId),

@@ -2,6 +2,7 @@
 
 use crate::engine::simulation::Outcomes;
 use anstream::eprintln;
+use quorate_checker::history::Store;
 use std::path::Path;
 
 /// # Errors
@@ -13,7 +14,7 @@ pub fn export(outcomes: &Outcomes, file: &Path) -> Result<(), String> {
     }
     let mut text = Vec::new();
     for recorded in std::iter::once(&outcomes.recorded).chain(&outcomes.recorded_after) {
-        quorate_checker::export(&recorded.history, &recorded.witness.entries, &mut text)
+        quorate_checker::export(&recorded.history, Store::Exclusive, &recorded.witness.entries, &mut text)
             .expect("a vector grows");
     }
     super::write(file, &String::from_utf8_lossy(&text))

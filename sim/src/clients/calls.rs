@@ -96,6 +96,7 @@ fn encode(request: &Request, options: CallOptions) -> (&'static str, Vec<u8>) {
             ("Lease/LeaseTimeToLive", pb::LeaseTimeToLiveRequest { id, keys: false }.encode_to_vec())
         }
         Request::Watch(_) => unreachable!("a watch has a stream"),
+        Request::Lock { .. } | Request::Register { .. } => unreachable!("these have their own checks here"),
     }
 }
 
@@ -122,5 +123,6 @@ fn response(request: &Request, message: Bytes) -> Response {
             Response::LeaseTime { seconds: (granted_ttl > 0).then_some((granted_ttl, ttl)) }
         }
         Request::Watch(_) => unreachable!("a watch has a stream"),
+        Request::Lock { .. } | Request::Register { .. } => unreachable!("these have their own checks here"),
     }
 }

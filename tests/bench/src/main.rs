@@ -169,7 +169,7 @@ async fn main() -> Result<()> {
     let options = <Options as clap::Parser>::parse();
     options.check_rows()?;
     if options.merge.is_empty() && std::env::var_os("QUORATE").is_none() {
-        build_quorate(if options.smoke { "release" } else { "production" })?;
+        programs::build_quorate(if options.smoke { "release" } else { "production" })?;
     }
     match &options.other {
         None => Box::pin(run(&options)).await,
@@ -180,25 +180,9 @@ async fn main() -> Result<()> {
     }
 }
 
-/// Cargo's target directory.
-fn target() -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| programs::workspace().join("target"), PathBuf::from)
-}
-
-fn build_quorate(profile: &str) -> Result<()> {
-    let mut cargo = programs::cargo();
-    let status = cargo
-        .args(["build", "--profile", profile, "-p", "node"])
-        .current_dir(programs::workspace())
-        .status()?;
-    ensure!(status.success(), "building quorate ended with {status}");
-    programs::use_quorate(std::path::absolute(target().join(profile).join("quorate"))?);
-    Ok(())
-}
-
 /// Runs the selected rows and prints the report. Fails only if a row of Quorate does not work.
 async fn run(options: &Options) -> Result<()> {
-    let output = options.output.clone().unwrap_or_else(|| target().join("benchmark/report"));
+    let output = options.output.clone().unwrap_or_else(|| programs::target().join("benchmark/report"));
     let report = if options.merge.is_empty() {
         measure(options, output.clone()).await?
     } else {

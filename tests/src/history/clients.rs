@@ -1,15 +1,13 @@
 //! The clients of a [`super::History`]. Each records all its operations.
 
-use super::{recorder::Recorder, wire, witness};
-use crate::{client::Client, message, random::Random, wait::eventually};
+use super::{recorder::Recorder, session::Session, witness};
+use crate::{client::Client, random::Random, wait::eventually};
 use anyhow::Result;
 use quorate_checker::history::{
-    ClientId, Compare, DeleteRange, Delivery, Keys, OpId, Outcome, Put, Range, Relation, Request, Response,
-    Target, Txn, Watch,
+    ClientId, Compare, DeleteRange, Keys, OpId, Outcome, Put, Range, Relation, Request, Target, Txn, Watch,
 };
-use quorate_web::proto::etcdserverpb::WatchCreateRequest;
 use std::{sync::Arc, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 const KEYS: u64 = 64;
 /// After this time, a client abandons an operation and records its outcome as unknown.
@@ -35,18 +33,15 @@ pub enum Role {
     Watcher(usize),
 }
 
-/// A client with its own connection to each member, as a separate program would have.
+/// A client that changes to the next member after each failure.
 #[derive(Debug)]
 pub struct RecordedClient {
     number: ClientId,
     /// Minimum length of written values, reached by padding.
     pub value_bytes: usize,
     recorder: Arc<Recorder>,
-    members: Vec<Client>,
-    member: usize,
+    session: Session,
     random: Random,
-    /// The member and its incarnation that served the last read.
-    attached: Option<(usize, u64)>,
     /// The revision at which a watch resumes.
     next_revision: i64,
 }
@@ -57,10 +52,8 @@ impl RecordedClient {
             number,
             value_bytes: 0,
             recorder: Arc::clone(recorder),
-            members: members.iter().map(Client::reconnected).collect(),
-            member: number as usize % members.len(),
+            session: Session::new(number, recorder, members),
             random: Random::new(crate::seed(), number.into()),
-            attached: None,
             next_revision: 1,
         }
     }
@@ -77,7 +70,7 @@ impl RecordedClient {
             Role::Reader => self.read().await,
             Role::Compactor => {
                 sleep(COMPACTION_PERIOD).await;
-                self.compact(COMPACTION_KEEPS).await;
+                self.compact(COMPACTION_KEEPS.max(self.recorder.unwatched())).await;
             }
             Role::Watcher(watcher) => self.watch(watcher).await,
         }
@@ -88,51 +81,39 @@ impl RecordedClient {
         format!("key{:02}", self.random.below(KEYS)).into_bytes()
     }
 
-    /// A value that is unique to its operation.
-    fn value(&self, op: OpId) -> Vec<u8> {
-        // A long value is compressed, but only by a quarter.
-        let text = format!("{op}:{}:", self.number);
-        let mut value = crate::load::padded(&text, self.number as usize, self.value_bytes * 3 / 4);
-        value.resize(value.len().max(self.value_bytes), b'.');
-        value
+    /// Makes values that are unique to their operation.
+    fn values(&self) -> impl Fn(OpId) -> Vec<u8> + Copy + use<> {
+        let Self { number, value_bytes, .. } = *self;
+        move |op| {
+            // A long value is compressed, but only by a quarter.
+            let mut value =
+                crate::load::padded(&format!("{op}:{number}:"), number as usize, value_bytes * 3 / 4);
+            value.resize(value.len().max(value_bytes), b'.');
+            value
+        }
     }
 
-    async fn send(&self, limit: Duration, request: &Request) -> Outcome {
-        timeout(limit, wire::send(&mut self.members[self.member].kv(), request))
-            .await
-            .unwrap_or(Outcome::Unknown)
+    async fn switch(&mut self) {
+        self.session.switch();
+        sleep(BACKOFF).await;
     }
 
-    /// Records the outcome, and returns whether the operation succeeded. After a failure, the client pauses
-    /// and switches to the next member.
-    async fn finish(&mut self, op: OpId, outcome: Outcome) -> bool {
-        let is_served = matches!(outcome, Outcome::Ok { .. });
-        self.recorder.returned(op, outcome);
+    /// Sends one operation and records it; returns whether it succeeded.
+    pub async fn operate(&mut self, limit: Duration, request: impl FnOnce(OpId) -> Request) -> bool {
+        let is_served = matches!(self.session.operate(limit, request).await, Outcome::Ok { .. });
         if !is_served {
             self.switch().await;
         }
         is_served
     }
 
-    async fn switch(&mut self) {
-        self.member = (self.member + 1) % self.members.len();
-        sleep(BACKOFF).await;
-    }
-
-    /// Sends one operation and records it; returns whether it succeeded.
-    pub async fn operate(&mut self, limit: Duration, request: impl FnOnce(&Self, OpId) -> Request) -> bool {
-        let (op, request) = self.recorder.invoke(self.number, |op| request(self, op));
-        let outcome = self.send(limit, &request).await;
-        self.finish(op, outcome).await
-    }
-
     /// Writes the key with this number, or else a key of this client.
     pub async fn write_until_acknowledged(&mut self, key: Option<u32>) -> Result<()> {
         // Readers do not list these keys, because their values may be large.
         let key = key.map_or_else(|| format!("first{}", self.number), |key| format!("fixed{key}"));
-        let put = |client: &Self, op| {
-            Request::Put(Put { key: key.clone().into_bytes(), value: client.value(op), ..Put::default() })
-        };
+        let value = self.values();
+        let put =
+            |op| Request::Put(Put { key: key.clone().into_bytes(), value: value(op), ..Put::default() });
         // A large value takes longer, and a paused member must not hold up the next attempt.
         let mut limit = if self.value_bytes == 0 { OPERATION_LIMIT / 10 } else { OPERATION_LIMIT };
         eventually("a write is acknowledged", async || {
@@ -144,9 +125,9 @@ impl RecordedClient {
 
     async fn write(&mut self, limit: Duration) {
         let (kind, key, other) = (self.random.below(20), self.key(), self.key());
-        self.operate(limit, |client, op| {
-            let put =
-                |key| Request::Put(Put { key, value: client.value(op), prev_kv: kind < 2, ..Put::default() });
+        let value = self.values();
+        self.operate(limit, |op| {
+            let put = |key| Request::Put(Put { key, value: value(op), prev_kv: kind < 2, ..Put::default() });
             match kind {
                 0..14 => put(key),
                 14 => {
@@ -177,68 +158,30 @@ impl RecordedClient {
     /// Half of the reads are serializable: within one incarnation of a member their revisions must not go
     /// backwards.
     async fn read(&mut self) {
-        let here = (self.member, self.recorder.incarnation(self.member));
-        if self.attached.replace(here) != Some(here) {
-            self.recorder.attached(self.number, here.0);
-        }
         let kind = self.random.below(10);
         let keys =
             if kind == 0 { Keys { key: b"key".to_vec(), ..Keys::default() } } else { Keys::one(self.key()) };
         let limit = self.random.of(&[0, 10, 20]);
         let range = Range { keys, limit, serializable: kind % 2 == 1, ..Range::default() };
-        let (op, request) = self.recorder.invoke(self.number, |_| Request::Range(range));
-        let outcome = self.send(OPERATION_LIMIT, &request).await;
-        // If the member was restarted meanwhile, the incarnation that responded is unknown.
-        let is_known = self.recorder.incarnation(here.0) == here.1;
-        self.finish(op, if is_known { outcome } else { Outcome::Unknown }).await;
+        self.operate(OPERATION_LIMIT, |_| Request::Range(range)).await;
     }
 
     /// Tries to compact all but the newest `keeps` revisions that clients have seen.
     pub async fn compact(&mut self, keeps: i64) {
         if let Some(revision) = self.recorder.next_compaction(keeps) {
-            self.operate(OPERATION_LIMIT, |_, _| Request::Compact { revision }).await;
+            self.operate(OPERATION_LIMIT, |_| Request::Compact { revision }).await;
         }
     }
 
     /// Watches all keys until the stream breaks. The next call resumes on the next member.
     async fn watch(&mut self, number: usize) {
-        let start_revision = self.next_revision;
-        let watch = Watch { start_revision, prev_kv: true, ..Watch::default() };
-        let (op, _) = self.recorder.invoke(self.number, |_| Request::Watch(watch));
-        let create = WatchCreateRequest { prev_kv: true, ..message::watch_all(start_revision) };
-        let opened = timeout(OPERATION_LIMIT, self.members[self.member].watch(create)).await;
-        let opened = opened.ok().and_then(Result::ok).filter(|(_, first)| first.created && !first.canceled);
-        let Some((mut watcher, created)) = opened else {
-            self.finish(op, Outcome::Unknown).await;
-            return;
-        };
-        let response = Response::Watch { revision: wire::revision_of(created.header.as_ref()) };
-        self.recorder.returned(op, Outcome::Ok { response });
-        loop {
-            let next = &mut self.next_revision;
-            let delivery = match watcher.next().await {
-                Ok(response) if response.canceled && response.compact_revision > 0 => {
-                    *next = response.compact_revision;
-                    Delivery::Compacted { compact_revision: response.compact_revision }
-                }
-                Ok(response) if !response.canceled => {
-                    let revision = wire::revision_of(response.header.as_ref());
-                    let events: Vec<_> = response.events.into_iter().map(wire::from_event).collect();
-                    let newest = events.iter().map(|event| event.kv.mod_revision).max();
-                    *next = newest.map_or((*next).max(revision + 1), |newest| newest + 1);
-                    if events.is_empty() {
-                        Delivery::Progress { revision }
-                    } else {
-                        Delivery::Events { revision, events }
-                    }
-                }
-                _ => Delivery::Closed,
-            };
-            let is_over = matches!(delivery, Delivery::Closed | Delivery::Compacted { .. });
-            self.recorder.delivered(number, op, delivery);
-            if is_over {
-                return self.switch().await;
+        let watch = Watch { start_revision: self.next_revision, prev_kv: true, ..Watch::default() };
+        if let Some(mut stream) = self.session.watch(OPERATION_LIMIT, watch).await {
+            while stream.next().await.through().is_some() {
+                self.recorder.set_watched(number, stream.next_revision - 1);
             }
+            self.next_revision = stream.next_revision;
         }
+        self.switch().await;
     }
 }

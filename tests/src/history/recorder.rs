@@ -1,6 +1,6 @@
 //! Records the operations of all clients of a run in one order.
 
-use quorate_checker::history::{ClientId, Delivery, Nanos, OpId, Outcome, Record, Request, Response};
+use quorate_checker::history::{ClientId, Nanos, OpId, Outcome, Record, Request, Response};
 use std::{
     sync::{
         Mutex, MutexGuard,
@@ -66,20 +66,22 @@ impl Recorder {
         self.incarnations[member].fetch_add(1, Ordering::SeqCst);
     }
 
-    pub fn attached(&self, client: ClientId, member: usize) {
-        self.place(|at, state| state.records.push(Record::Attached { client, at, member: member as u64 }));
+    /// Adds a record that is neither a call nor a return. `record` receives the time.
+    pub fn note(&self, record: impl FnOnce(Nanos) -> Record) {
+        self.place(|at, state| state.records.push(record(at)));
     }
 
     /// Records the start of an operation. `request` receives the operation's number, to write it into its
     /// values.
     pub fn invoke(&self, client: ClientId, request: impl FnOnce(OpId) -> Request) -> (OpId, Request) {
-        self.place(|at, state| {
+        let op = self.place(|_, state| {
             state.next_op += 1;
-            let op = state.next_op;
-            let request = request(op);
-            state.records.push(Record::Invoke { op, client, at, request: request.clone() });
-            (op, request)
-        })
+            state.next_op
+        });
+        // Without the lock, so that `request` can use this recorder.
+        let request = request(op);
+        self.note(|at| Record::Invoke { op, client, at, request: request.clone() });
+        (op, request)
     }
 
     pub fn returned(&self, op: OpId, outcome: Outcome) {
@@ -101,13 +103,25 @@ impl Recorder {
         });
     }
 
-    pub fn delivered(&self, watcher: usize, watch: OpId, delivery: Delivery) {
-        self.place(|at, state| {
-            if let Delivery::Events { revision, .. } | Delivery::Progress { revision } = &delivery {
-                state.watched[watcher] = *revision;
-            }
-            state.records.push(Record::Delivered { watch, at, delivery });
-        });
+    /// Notes the revision that a watcher of all keys has reached.
+    pub fn set_watched(&self, watcher: usize, revision: i64) {
+        self.lock().watched[watcher] = revision;
+    }
+
+    pub fn watched(&self, watcher: usize) -> i64 {
+        self.lock().watched[watcher]
+    }
+
+    /// The number of revisions that no watcher has received yet. The checker must search for the changes of such
+    /// revisions if they are compacted.
+    pub fn unwatched(&self) -> i64 {
+        let state = self.lock();
+        state.watched.iter().max().map_or(0, |watched| state.newest_revision - watched).max(0)
+    }
+
+    /// The newest revision in a response.
+    pub fn newest_revision(&self) -> i64 {
+        self.lock().newest_revision
     }
 
     /// Records a fault and starts measuring the outage.
@@ -214,9 +228,9 @@ mod tests {
         let recorder = Recorder::new(1, 2);
         let (op, _) = recorder.invoke(1, put);
         recorder.returned(op, acknowledged(2));
-        recorder.delivered(0, 9, Delivery::Progress { revision: 2 });
+        recorder.set_watched(0, 2);
         assert!(!recorder.watchers_are_done());
-        recorder.delivered(1, 9, Delivery::Progress { revision: 2 });
+        recorder.set_watched(1, 2);
         assert!(recorder.watchers_are_done());
     }
 

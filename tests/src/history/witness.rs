@@ -2,7 +2,7 @@
 //! checker.
 
 use super::sealed_log;
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow};
 use bytes::Bytes;
 use quorate_checker::{
     Entry, Step, Witness,
@@ -37,26 +37,27 @@ impl Entries {
         }
     }
 
-    /// Returns the committed log of a stopped cluster.
+    /// Returns the committed log of a stopped cluster, or `None` if the members have released its beginning.
     ///
     /// # Errors
-    /// A log cannot be read, no quorum agrees on its end, no log has its beginning, or a command matches no
-    /// recorded operation.
-    pub fn witness(mut self, data_dirs: &[PathBuf], records: &[Record]) -> Result<Witness> {
+    /// A log cannot be read, no quorum agrees on its end, or a command matches no recorded operation.
+    pub fn witness(mut self, data_dirs: &[PathBuf], records: &[Record]) -> Result<Option<Witness>> {
         let logs = data_dirs.iter().map(|folder| read_log(folder)).collect::<Result<Vec<_>, _>>()?;
         logs.iter().for_each(|log| self.keep(log.before, &log.entries));
         let ids = |log: &Recovered| Vec::from_iter(log.entries.iter().map(|entry| entry.id));
         self.through(committed(&Vec::from_iter(logs.iter().map(ids)))?, records)
     }
 
-    fn through(mut self, mut id: LogId, records: &[Record]) -> Result<Witness> {
+    fn through(mut self, mut id: LogId, records: &[Record]) -> Result<Option<Witness>> {
         let mut entries = Vec::new();
         while let Some((previous, entry)) = self.0.remove(&id) {
             entries.push(entry);
             id = previous;
         }
-        ensure!(id.index == LogIndex(0), "no log has the entry {id}: use WHOLE_LOG, and History::keep_log");
-        Ok(Witness { entries: translate(entries.iter().rev(), records)? })
+        if id.index != LogIndex(0) {
+            return Ok(None);
+        }
+        Ok(Some(Witness { entries: translate(entries.iter().rev(), records)? }))
     }
 }
 
@@ -83,7 +84,7 @@ pub fn read_log(data_dir: &Path) -> Result<Recovered> {
 }
 
 /// The last entry of the newest term that is stored on a quorum (Raft §5.4.2).
-pub(super) fn committed(logs: &[Vec<LogId>]) -> Result<LogId> {
+fn committed(logs: &[Vec<LogId>]) -> Result<LogId> {
     let ends = || logs.iter().filter_map(|log| log.last().copied());
     let newest = ends().map(|end| end.term).max();
     let is_on_quorum = |end: &LogId| logs.iter().filter(|log| log.contains(end)).count() > logs.len() / 2;
@@ -92,7 +93,7 @@ pub(super) fn committed(logs: &[Vec<LogId>]) -> Result<LogId> {
 }
 
 /// The operation that compacts to each revision.
-pub(super) fn compactions(records: &[Record]) -> BTreeMap<i64, OpId> {
+fn compactions(records: &[Record]) -> BTreeMap<i64, OpId> {
     records
         .iter()
         .filter_map(|record| match record {
@@ -153,12 +154,12 @@ pub fn mark(key: &[u8], op: OpId) -> Vec<u8> {
     [key, b"\0", op.to_string().as_bytes()].concat()
 }
 
-pub(super) fn marked(key: &[u8], end: &[u8]) -> Option<OpId> {
+fn marked(key: &[u8], end: &[u8]) -> Option<OpId> {
     number(end.strip_prefix(key)?.strip_prefix(b"\0")?)
 }
 
 /// The number of the operation, with which every written value starts.
-pub(super) fn number(value: &[u8]) -> Option<OpId> {
+fn number(value: &[u8]) -> Option<OpId> {
     let digits = value.iter().take_while(|byte| byte.is_ascii_digit()).count();
     std::str::from_utf8(&value[..digits]).ok()?.parse().ok()
 }
@@ -211,7 +212,7 @@ mod tests {
             entries.keep(LogId::default(), &[first.clone(), lost.clone()]);
             entries.keep(LogId::default(), beginning);
             entries.keep(second.id, std::slice::from_ref(&third));
-            entries.through(third.id, &[]).map(|witness| witness.entries.len()).ok()
+            entries.through(third.id, &[]).expect("known commands").map(|witness| witness.entries.len())
         };
         assert_eq!(join(&[first.clone(), second.clone()]), Some(3));
         assert_eq!(join(&[]), None);

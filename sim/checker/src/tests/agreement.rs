@@ -2,7 +2,7 @@
 
 use super::generate::{Settings, history_and_witness};
 use super::seeds::seeds;
-use crate::{check, history::*, wgl::is_linearizable};
+use crate::{BUDGET, Failure, check, history::*, search, wgl::is_linearizable};
 use rand_chacha::{
     ChaCha8Rng,
     rand_core::{RngCore, SeedableRng},
@@ -83,7 +83,7 @@ fn tamper_response(response: &mut Response, pick: &mut impl FnMut(usize) -> usiz
             _ => *revision += shift,
         },
         Response::Compact { revision } | Response::Watch { revision } => *revision += shift,
-        Response::LeaseGrant { .. } | Response::LeaseRevoke { .. } | Response::LeaseTime { .. } => {
+        _ => {
             unreachable!("not generated")
         }
     }
@@ -104,9 +104,27 @@ fn agree(seeds: std::ops::Range<u64>, settings: impl Fn(u64) -> Settings, tamper
         // must be valid.
         let agrees = if verdict.is_ok() { expected } else { tampers > 0 };
         assert!(agrees, "seed {seed}: the search returns {expected}, the checker {verdict:?}\n{records:#?}");
+        match search(&records, Store::Exclusive, BUDGET) {
+            Ok(_) => {
+                assert!(expected || !is_exact(&records), "seed {seed}: a violation passes\n{records:#?}")
+            }
+            Err(Failure::Violation(found)) => assert!(!expected, "seed {seed}: a false alarm: {found}"),
+            Err(Failure::Undecided(why)) => panic!("seed {seed}: {why}"),
+        }
         hold += usize::from(expected);
     }
     hold
+}
+
+/// Without a log, compactions and errors have no exact place among the revisions.
+fn is_exact(records: &[Record]) -> bool {
+    !records.iter().any(|record| {
+        matches!(
+            record,
+            Record::Invoke { request: Request::Compact { .. }, .. }
+                | Record::Return { outcome: Outcome::Refused(_), .. }
+        )
+    })
 }
 
 /// The number of histories of a test.
@@ -140,11 +158,4 @@ fn no_invalid_history_passes_after_one_change() {
 #[test]
 fn no_invalid_history_passes_after_three_changes() {
     agree(seeds(histories()), mixed, 3);
-}
-
-#[test]
-fn a_history_equals_its_parsed_export() {
-    let records = history_and_witness(seeds(1).start, Settings::usual()).0;
-    let text = serde_json::to_string(&records).expect("plain data");
-    assert_eq!(serde_json::from_str::<Vec<Record>>(&text).expect("our own text"), records);
 }

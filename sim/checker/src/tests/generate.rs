@@ -20,6 +20,8 @@ pub(super) struct Settings {
     pub(super) unknown_percent: u64,
     /// Values repeat, so that they do not identify their writer.
     pub(super) dull_values: bool,
+    /// The first watch has all changes.
+    pub(super) has_full_watch: bool,
 }
 
 impl Settings {
@@ -36,6 +38,7 @@ impl Settings {
             serializable: true,
             unknown_percent: 5,
             dull_values: false,
+            has_full_watch: false,
         }
     }
 }
@@ -172,11 +175,13 @@ impl Generator {
             no_put: self.percent(10),
             no_delete: self.percent(10),
         };
+        let is_full = self.settings.has_full_watch && self.watches.is_empty();
+        let request = if is_full { Watch { start_revision: 1, ..Watch::default() } } else { request };
         let at = self.now();
         self.records.push(Record::Invoke { op, client, at, request: Request::Watch(request.clone()) });
         let outcome = Outcome::Ok { response: Response::Watch { revision } };
         self.records.push(Record::Return { op, at, outcome });
-        let next = if start_revision > 0 { start_revision } else { revision + 1 };
+        let next = if request.start_revision > 0 { request.start_revision } else { revision + 1 };
         self.watches.push(OpenWatch { op, request, next });
     }
 
@@ -258,7 +263,7 @@ impl Generator {
         }
         let mut events: Vec<_> = (watch.next..=through)
             .flat_map(|revision| self.model.events(revision))
-            .filter(|event| crate::watch::wants(&watch.request, &event.kv.key, event.deleted))
+            .filter(|event| watch.request.wants(&event.kv.key, event.deleted))
             .collect();
         if !watch.request.prev_kv {
             events.iter_mut().for_each(|event| event.prev_kv = None);

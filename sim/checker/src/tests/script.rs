@@ -1,6 +1,9 @@
 //! Builds histories by hand.
 
-use crate::{Entry, Property, Stats, Step, Violation, Witness, check, history::*, model::Model};
+use crate::{
+    BUDGET, Entry, Failure, Property, Stats, Step, Violation, Witness, check, history::*, model::Model,
+    search,
+};
 
 /// Builds a history and its witness with a correct store. Tests add the errors.
 #[derive(Default)]
@@ -9,12 +12,17 @@ pub(super) struct Script {
     pub(super) model: Model,
     pub(super) log: Vec<OpId>,
     pub(super) ops: OpId,
+    pub(super) waited_s: u64,
 }
 
 impl Script {
+    fn now(&self) -> Nanos {
+        self.waited_s * 1_000_000_000 + self.records.len() as Nanos
+    }
+
     pub(super) fn call(&mut self, request: Request) -> OpId {
         self.ops += 1;
-        let at = self.records.len() as Nanos;
+        let at = self.now();
         self.records.push(Record::Invoke { op: self.ops, client: 1, at, request });
         self.ops
     }
@@ -34,7 +42,7 @@ impl Script {
         if let Outcome::Ok { .. } = outcome {
             self.logged(op);
         }
-        let at = self.records.len() as Nanos;
+        let at = self.now();
         self.records.push(Record::Return { op, at, outcome });
     }
 
@@ -78,7 +86,7 @@ impl Script {
     }
 
     pub(super) fn deliver(&mut self, watch: OpId, delivery: Delivery) {
-        let at = self.records.len() as Nanos;
+        let at = self.now();
         self.records.push(Record::Delivered { watch, at, delivery });
     }
 
@@ -98,12 +106,32 @@ impl Script {
 
     #[track_caller]
     pub(super) fn breaks(&self, property: Property) -> Violation {
+        self.breaks_without_log();
+        self.breaks_with_log(property)
+    }
+
+    #[track_caller]
+    pub(super) fn breaks_with_log(&self, property: Property) -> Violation {
         broken(check(&self.records, &self.witness()), property)
     }
 
     #[track_caller]
     pub(super) fn holds(&self) -> Stats {
+        self.holds_without_log();
         check(&self.records, &self.witness()).expect("valid")
+    }
+
+    #[track_caller]
+    pub(super) fn holds_without_log(&self) {
+        search(&self.records, Store::Exclusive, BUDGET).expect("valid");
+    }
+
+    #[track_caller]
+    pub(super) fn breaks_without_log(&self) -> Violation {
+        match search(&self.records, Store::Exclusive, BUDGET) {
+            Err(Failure::Violation(violation)) => violation,
+            other => panic!("no violation without the log: {other:?}"),
+        }
     }
 }
 

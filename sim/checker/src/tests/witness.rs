@@ -11,7 +11,7 @@ fn a_lost_write_is_not_in_the_log() {
     let mut script = lost_write();
     script.log.pop();
     script.done(get("b"));
-    script.breaks(Property::Acknowledged);
+    script.breaks_with_log(Property::Acknowledged);
 }
 
 #[test]
@@ -21,7 +21,7 @@ fn a_write_that_is_in_the_log_twice_is_found() {
     script.model.apply(&put("a", "again")).expect("valid");
     script.log.push(op);
     script.done(get("a"));
-    script.breaks(Property::Provenance);
+    script.breaks_with_log(Property::Provenance);
 }
 
 #[test]
@@ -35,19 +35,19 @@ fn reordered_writes_are_found() {
     let op = script.call(second);
     script.ok(op, Response::Put { revision: 2, prev_kv: None });
     script.log.swap(0, 1);
-    script.breaks(Property::RealTime);
+    script.breaks_with_log(Property::RealTime);
 }
 
 #[test]
 fn a_malformed_witness_is_rejected() {
     let mut script = three_writes();
     script.log.push(99);
-    script.breaks(Property::Witness);
+    script.breaks_with_log(Property::Witness);
 
     let mut script = three_writes();
     let op = script.call(get("a"));
     script.log.push(op);
-    script.breaks(Property::Witness);
+    script.breaks_with_log(Property::Witness);
 
     let script = three_writes();
     let mut witness = script.witness();
@@ -61,7 +61,7 @@ fn a_watch_event_before_the_call_of_its_write_is_found() {
     let watch = script.watch(Watch { start_revision: 5, ..Watch::default() });
     script.deliver(watch, Delivery::Progress { revision: 5 });
     script.done(put("c", "next"));
-    script.breaks(Property::Causality);
+    script.breaks_with_log(Property::Causality);
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_violation_names_its_place_and_shows_the_log_around_it() {
     script.done(put("a", "fourth"));
     script.done(put("a", "fifth"));
     script.log.swap(3, 4);
-    let text = script.breaks(Property::Response).to_string();
+    let text = script.breaks_with_log(Property::Response).to_string();
     let parts = [
         "Response violated at revision 6",
         "operation 5 of client 1",

@@ -1,0 +1,67 @@
+//! A file system of its own for one member: ext4 in a sparse file, mounted in a namespace. It needs root.
+
+use harness::{namespace::Namespace, prelude::*};
+use std::{fs, process::Command};
+
+const SIZE_BYTES: u64 = 8 << 30;
+
+pub struct Disk {
+    namespace: Namespace,
+    /// The mount point.
+    folder: String,
+}
+
+impl Disk {
+    /// Moves the data directory of a member that does not run yet to a new disk.
+    pub fn insert(member: &mut Member) -> Result<Self> {
+        ensure!(
+            nix::unistd::geteuid().is_root(),
+            "the faults full-disk and slow-disk need root; remove them from --faults"
+        );
+        let (image, folder) = (member.data_dir.with_extension("disk"), member.data_dir.display().to_string());
+        fs::create_dir(&folder)?;
+        fs::File::create(&image)?.set_len(SIZE_BYTES)?;
+        programs::output(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(&image))?;
+        let namespace = Namespace::create("mount", "true")?;
+        namespace.run(&["mount", "-o", "loop", &image.display().to_string(), &folder])?;
+        member.set("--data-dir", &format!("{folder}/data"));
+        member.wrapper = namespace.enter();
+        Ok(Self { namespace, folder })
+    }
+
+    /// The script finds the mount point in `$0`.
+    fn shell(&self, script: &str) -> Command {
+        let enter = self.namespace.enter();
+        let mut command = Command::new(&enter[0]);
+        command.args(&enter[1..]).args(["sh", "-c", script, &self.folder]);
+        command
+    }
+
+    fn run(&self, script: &str) -> Result<String> {
+        programs::output(&mut self.shell(script))
+    }
+
+    pub fn wipe(&self) -> Result<()> {
+        self.run(r#"rm -r "$0/data""#).map(drop)
+    }
+
+    /// Takes all free space, as another program would. Returns whether less than a mebibyte is left.
+    pub fn fill(&self) -> Result<bool> {
+        let free_blocks =
+            self.run(&format!(r#"fallocate -l {SIZE_BYTES} "$0/filler"; stat -f -c %a "$0""#))?;
+        Ok(free_blocks.trim().parse::<u64>()? < 256)
+    }
+
+    pub fn free(&self) -> Result<()> {
+        self.run(r#"rm "$0/filler""#).map(drop)
+    }
+
+    /// Holds up all writes for a while. The script thaws the disk even if this program is interrupted.
+    pub async fn stall(&self, length: Duration) -> Result<()> {
+        let seconds = length.as_secs_f64();
+        let mut command = self.shell(&format!(
+            r#"trap '' HUP INT TERM; fsfreeze -f "$0" && sleep {seconds} && fsfreeze -u "$0""#
+        ));
+        tokio::task::spawn_blocking(move || programs::output(&mut command).map(drop)).await?
+    }
+}
