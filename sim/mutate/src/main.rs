@@ -47,7 +47,7 @@ const BATCH: usize = 250;
 #[command(name = "mutate", args_conflicts_with_subcommands = true)]
 struct Arguments {
     #[command(subcommand)]
-    command: Option<Sim>,
+    command: Option<Planted>,
     /// Try only N mutations, the first in a fixed random order
     #[arg(long, value_name = "N")]
     sample: Option<usize>,
@@ -72,13 +72,15 @@ struct Arguments {
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Sim {
+enum Planted {
     /// Run a simulator that can plant the bugs in sim/mutants, as in `sim --mutant VoteTwice --seeds 0..5`
     Sim {
         /// The arguments of the simulator
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Build a real member for each bug in sim/mutants, for `chaos --server`, and print their folder
+    Members,
 }
 
 fn root() -> &'static Path {
@@ -98,9 +100,16 @@ fn main() -> ExitCode {
 }
 
 fn campaign(arguments: &Arguments) -> Result<ExitCode, String> {
-    if let Some(Sim::Sim { arguments }) = &arguments.command {
-        let error = Command::new(workspace::build_with_mutants(root())?).args(arguments).exec();
-        return Err(format!("cannot start the simulator: {error}"));
+    match &arguments.command {
+        Some(Planted::Sim { arguments }) => {
+            let error = Command::new(workspace::build_with_mutants(root())?).args(arguments).exec();
+            return Err(format!("cannot start the simulator: {error}"));
+        }
+        Some(Planted::Members) => {
+            println!("{}", workspace::build_members(root())?.display());
+            return Ok(ExitCode::SUCCESS);
+        }
+        None => {}
     }
     let survivors = workspace::read(&root().join("sim/mutate/survivors.txt"))?;
     let classes = explanations::parse(&survivors)?;

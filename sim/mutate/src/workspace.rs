@@ -7,6 +7,7 @@ use anstream::eprintln;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -38,7 +39,7 @@ const COPIED: [&str; 18] = [
 ];
 /// The copy has the profile of this tool, so `cargo run --release -p mutate` runs an optimised simulator.
 const PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "release" };
-const PROGRAM: &str = if cfg!(debug_assertions) { "target/debug/sim" } else { "target/release/sim" };
+const PROGRAMS: &str = if cfg!(debug_assertions) { "target/debug" } else { "target/release" };
 /// Each failed build removes the mutations that the compiler rejects.
 const BUILDS_MAX: usize = 8;
 
@@ -82,7 +83,7 @@ impl Workspace {
             write(&record, &rejected.iter().map(|key| format!("{key}\n")).collect::<String>())?;
             self.write_copy(&copy)?;
             eprintln!("building the simulator with {} mutations", self.mutations.len());
-            let Some(errors) = compile(&copy)? else { return Ok(copy.join(PROGRAM)) };
+            let Some(errors) = compile(&copy, "sim")? else { return Ok(copy.join(PROGRAMS).join("sim")) };
             let blamed: Vec<_> = errors.lines().flat_map(|error| blame(&self.mutations, error)).collect();
             if blamed.is_empty() {
                 return Err(format!("cannot build the simulator in {}:\n{errors}", copy.display()));
@@ -103,17 +104,49 @@ impl Workspace {
 
 /// Builds the simulator with the switches of all hand-written mutants, and returns its path.
 pub fn build_with_mutants(root: &Path) -> Result<PathBuf, String> {
-    let copy = root.join("target/mutate/planted");
+    Ok(build(root, "planted", "sim", &with_mutants(root)?)?.join("sim"))
+}
+
+/// Builds `quorate` with these switches. Returns a folder with a script for each mutant, which runs the program
+/// with this mutant planted.
+pub fn build_members(root: &Path) -> Result<PathBuf, String> {
+    let mut files = with_mutants(root)?;
+    files.extend(read_all(root, &["node"]).map_err(|error| format!("cannot read node: {error}"))?);
+    files.entry("Cargo.toml".into()).and_modify(|text| *text = with_only("node/program", text));
+    build(root, "node", "node", &files)?;
+    let folder = root.join("target/mutate/members");
+    for (switch, mutant) in Mutant::read_all(root)?.iter().enumerate() {
+        let script = folder.join(&mutant.name);
+        write(
+            &script,
+            &format!(
+                "#!/bin/sh\nexport PLANT={switch}\nexec \"${{0%/*}}/../node/{PROGRAMS}/quorate\" \"$@\"\n"
+            ),
+        )?;
+        fs::set_permissions(&script, fs::Permissions::from_mode(0o755))
+            .map_err(|error| format!("cannot make {} executable: {error}", script.display()))?;
+    }
+    Ok(folder)
+}
+
+/// Writes a copy below `target/mutate`, and builds one package of it. Returns the folder with the programs.
+fn build(
+    root: &Path,
+    copy: &str,
+    package: &str,
+    files: &BTreeMap<String, String>,
+) -> Result<PathBuf, String> {
+    let copy = root.join("target/mutate").join(copy);
     write(&copy.join("Cargo.lock"), &read(&root.join("Cargo.lock"))?)?;
-    with_mutants(root)?.iter().try_for_each(|(path, text)| write(&copy.join(path), text))?;
-    eprintln!("building the simulator with all mutants; this takes minutes after a change of the sources");
-    match compile(&copy)? {
-        Some(errors) => Err(format!("cannot build the simulator in {}:\n{errors}", copy.display())),
-        None => Ok(copy.join(PROGRAM)),
+    files.iter().try_for_each(|(path, text)| write(&copy.join(path), text))?;
+    eprintln!("building `{package}` with all mutants; this takes minutes after a change of the sources");
+    match compile(&copy, package)? {
+        Some(errors) => Err(format!("cannot build `{package}` in {}:\n{errors}", copy.display())),
+        None => Ok(copy.join(PROGRAMS)),
     }
 }
 
-/// The files of that build. The error names each mutant that no longer fits the sources.
+/// The sources with the switches of all mutants. The error names each mutant that no longer fits the sources.
 pub fn with_mutants(root: &Path) -> Result<BTreeMap<String, String>, String> {
     let mutants = Mutant::read_all(root)?;
     let mut files =
@@ -136,9 +169,9 @@ pub fn with_mutants(root: &Path) -> Result<BTreeMap<String, String>, String> {
     if errors.is_empty() { Ok(files) } else { Err(errors.join("\n")) }
 }
 
-/// The files of the copy: the originals, the module with the switches, and an entry point that sets them.
-fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, String>> {
-    let (mut files, mut paths) = (BTreeMap::new(), COPIED.map(str::to_owned).to_vec());
+/// The files at these paths and below them.
+fn read_all(root: &Path, paths: &[&str]) -> io::Result<BTreeMap<String, String>> {
+    let (mut files, mut paths) = (BTreeMap::new(), Vec::from_iter(paths.iter().map(ToString::to_string)));
     while let Some(path) = paths.pop() {
         if root.join(&path).is_dir() {
             for entry in fs::read_dir(root.join(&path))? {
@@ -148,9 +181,23 @@ fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, Strin
             files.insert(path.clone(), fs::read_to_string(root.join(path))?);
         }
     }
-    let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
-    let only_sim = |line| if str::starts_with(line, "members =") { "members = [\"sim\"]" } else { line };
-    files.insert("Cargo.toml".into(), manifest.lines().map(only_sim).collect::<Vec<_>>().join("\n"));
+    Ok(files)
+}
+
+/// The manifest of a workspace that has only this member.
+fn with_only(member: &str, manifest: &str) -> String {
+    let members = format!("members = [{member:?}]");
+    manifest
+        .lines()
+        .map(|line| if line.starts_with("members =") { &members } else { line })
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+/// The files of the copy: the originals, the module with the switches, and an entry point that sets them.
+fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, String>> {
+    let mut files = read_all(root, &COPIED)?;
+    files.insert("Cargo.toml".into(), with_only("sim", &fs::read_to_string(root.join("Cargo.toml"))?));
     files.insert("core/src/switches.rs".into(), include_str!("../templates/switches.rs").into());
     let literal = |Mutant { name, harm, test, .. }: &Mutant| {
         format!("Mutant {{ name: {name:?}, harm: {harm:?}, test: {test:?} }},\n")
@@ -171,9 +218,9 @@ fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, Strin
 }
 
 /// Returns the compiler's messages if the build fails.
-fn compile(copy: &Path) -> Result<Option<String>, String> {
+fn compile(copy: &Path, package: &str) -> Result<Option<String>, String> {
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-        .args(["build", "--quiet", "-p", "sim", "--message-format", "short", "--target-dir", "target"])
+        .args(["build", "--quiet", "-p", package, "--message-format", "short", "--target-dir", "target"])
         .args(["--profile", PROFILE])
         .current_dir(copy)
         .output()
