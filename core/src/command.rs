@@ -552,10 +552,12 @@ pub enum RequestError {
     /// There was no reply in time, and the request was certainly not proposed.
     #[non_exhaustive]
     TimedOut,
-    /// The request may be applied, now or later, or never: the leader that had it is gone, or its reply was
-    /// lost.
+    /// The request may be applied, now or later, or never: it is late, its reply was lost, or the leader that
+    /// had it is gone (`leader_failed`).
     #[non_exhaustive]
-    OutcomeUnknown,
+    OutcomeUnknown {
+        leader_failed: bool,
+    },
     /// This member could not read its own state store and is about to stop.
     StorageFailed,
     /// This member's state differs from a quorum's and is being replaced.
@@ -577,8 +579,8 @@ impl RequestError {
 
     /// [`Self::OutcomeUnknown`], for a request that the member cannot answer.
     #[must_use]
-    pub const fn outcome_unknown() -> Self {
-        Self::OutcomeUnknown
+    pub const fn outcome_unknown(leader_failed: bool) -> Self {
+        Self::OutcomeUnknown { leader_failed }
     }
 }
 

@@ -50,7 +50,8 @@
 //! **The files.** [`Consensus`] dispatches inputs and changes roles, see [`election`]. [`shared`] holds what
 //! every role has, [`leader`] what only a leader has. [`mod@log`] has the steps that change the log.
 //! [`replication`] sends entries and [`follower`] accepts them. [`proposal`] and [`read_index`] each contain
-//! both the follower's side and the leader's side. [`priority`] moves the leadership to a preferred member.
+//! both the follower's side and the leader's side. [`priority`] moves the leadership to a preferred member,
+//! and [`trouble`] away from a member that cannot do its work.
 //!
 //! The members change one step at a time, see [`reconfiguration`]. Messages of a removed member are ignored,
 //! unless it still leads.
@@ -60,6 +61,7 @@ mod digest;
 mod display;
 pub(crate) mod durability;
 mod election;
+mod fitness;
 mod follower;
 mod io;
 mod leader;
@@ -78,9 +80,11 @@ pub(crate) mod senders;
 mod settings;
 mod shared;
 mod snapshot;
+mod trouble;
 
 pub use crate::types::entry::{ChangeError, Configuration, Entry, MemberHistory, MembershipChange, Payload};
 pub use digest::{DigestMessage, DigestOf};
+pub use fitness::{DiskShortage, Fitness, Room, ShortageKind, Trouble};
 pub use io::{
     ConsensusEffect, ConsensusInput, Installable, LeaderCounts, PROMOTION_ERRORS, PendingReply, Proposal,
     RaftStatus, Reconfiguration, ToStateHalf, Waiter, WalWork,
@@ -102,7 +106,7 @@ use self::{
     membership::Membership,
     proposal::{Content, PENDING_TIMEOUTS_MAX, Proposals},
     read_index::Reads,
-    shared::{Preference, Shared},
+    shared::{Health, Preference, Shared},
 };
 use crate::kv::lease::LeaseClockCounts;
 use crate::types::{
@@ -215,6 +219,7 @@ impl Consensus {
             proposals: Proposals::default(),
             reads: Reads::default(),
             preference: Preference::default(),
+            health: Health::default(),
             announced: (term, Role::Follower, None),
             leader_changes: 0,
             led: LeaderCounts::default(),
@@ -373,6 +378,7 @@ impl Consensus {
         self.shared.write(out);
         self.shared.check_log(out);
         self.shared.deliver(out);
+        self.shared.advance_apply_goal();
         self.shared.evict();
         #[cfg(any(debug_assertions, feature = "test-hooks"))]
         self.check_invariants_after_flush();
@@ -408,7 +414,7 @@ impl Consensus {
         self.shared.proposals.waited_for_after(sequence)
     }
 
-    /// Term, leader and positions in the log. The counts of leases are left at zero.
+    /// Term, leader and positions in the log. The log half adds the counts of leases and the shortage.
     #[must_use]
     pub fn status(&self) -> RaftStatus {
         let shared = &self.shared;
@@ -423,6 +429,8 @@ impl Consensus {
             is_learner: shared.configuration().learners.contains(&shared.settings.member),
             leader_changes: shared.leader_changes,
             proposals_pending: shared.proposals.len() as u64,
+            trouble: shared.trouble(),
+            shortage: None,
             led: shared.led,
             leases: LeaseClockCounts::default(),
         }
@@ -573,7 +581,7 @@ impl Consensus {
             RaftMessage::Heartbeat { commit, round, replicated } => {
                 if self.follow(from, out) {
                     self.shared.on_heartbeat(from, commit, round, replicated, out);
-                    self.shared.announce_priority(from, out);
+                    self.shared.report_if_unusual(from, out);
                 }
             }
             RaftMessage::HeartbeatReply { round } => {
@@ -582,7 +590,9 @@ impl Consensus {
                 }
             }
             RaftMessage::TimeoutNow => self.on_timeout_now(from, out),
-            RaftMessage::Priority(priority) => self.on_priority(from, priority, out),
+            RaftMessage::Fitness(fitness) => self.on_fitness(from, fitness),
+            RaftMessage::Ping => self.shared.on_ping(from, out),
+            RaftMessage::Pong => self.shared.on_pong(from),
         }
     }
 

@@ -13,6 +13,7 @@ mod imported;
 mod leases;
 mod opening;
 pub(crate) mod previous;
+mod size;
 mod tables;
 mod transfer;
 mod verify;
@@ -26,6 +27,7 @@ pub use effect::{MachineEffect, MachineInput};
 pub use import_check::ImportCheck;
 pub use imported::{ImportWriter, Imported, ImportedVersion};
 pub use previous::PreviousValue;
+pub use size::StateSize;
 pub(crate) use transfer::note_receiving;
 pub use transfer::{Receiving, receiving};
 pub use verify::{StoreSummary, check_last_row, verify};
@@ -118,6 +120,8 @@ pub struct Machine<R: StateReader> {
     hashes: CompactionHashes,
     /// Whether the disk of a member is nearly full. Then cleaning is urgent, and checkpoints wait.
     is_full: bool,
+    /// See [`Self::save_space`].
+    saves_space: bool,
     view: Arc<View<R>>,
     /// Whether readers would see a change since the last flush.
     dirty: bool,
@@ -161,6 +165,7 @@ impl<R: StateReader> Machine<R> {
             limits: settings.limits,
             view: Arc::new(applier.snapshot(hashes.kept())),
             hashes,
+            saves_space: false,
             is_full: applier.is_raised(AlarmKind::DiskFull),
             behind: WriteBehind::new(reached),
             compactor: Compactor::new(reached.horizon),
@@ -327,11 +332,18 @@ impl<R: StateReader> Machine<R> {
             }
         }
         self.dirty |= self.applier.applied != self.flushed;
-        let was_full = core::mem::replace(&mut self.is_full, self.applier.is_raised(AlarmKind::DiskFull));
-        if self.is_full && !was_full {
+        self.save_space(self.saves_space);
+        entries
+    }
+
+    /// Sets whether the disk of this member is short of space. It then cleans eagerly and writes no checkpoint,
+    /// as all members do during the alarm [`AlarmKind::DiskFull`].
+    pub(crate) fn save_space(&mut self, saves_space: bool) {
+        self.saves_space = saves_space;
+        let is_full = saves_space || self.applier.is_raised(AlarmKind::DiskFull);
+        if !core::mem::replace(&mut self.is_full, is_full) && is_full {
             self.compactor.clean_again();
         }
-        entries
     }
 
     /// Publishes the state, sends replies, and emits a batch for the state store, for all steps since the

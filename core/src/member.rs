@@ -35,6 +35,7 @@
 pub(crate) mod agreement;
 pub(crate) mod auto_compaction;
 pub(crate) mod disk;
+mod disk_alarm;
 mod display;
 mod io;
 mod log_half;
@@ -49,7 +50,7 @@ pub(crate) mod v2_expiry;
 
 pub use agreement::{AgreementLimits, DigestEvent};
 pub use auto_compaction::Retention;
-pub use disk::{DISK_INTERVAL, DiskSpace, FileSystem, Headroom};
+pub use disk::{DISK_INTERVAL, DiskSpace, FileSystem};
 pub use io::{
     LogEffect, LogInput, MemberEvent, PendingReply, SpaceAlarms, StateEffect, StateInput, StoreDone,
     StoreWork, ToLogHalf, ToStateHalf, WalDone, WalWork,

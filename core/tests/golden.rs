@@ -11,9 +11,9 @@ use quorate_core::command::{
     LeaseGrant, LeaseRevoke, MemberAttributes, Op, Put, Range, SortOrder, SortTarget, Txn,
 };
 use quorate_core::consensus::{
-    ChangeError, Configuration, DigestMessage, DigestOf, Entry, Envelope, ForwardError, ForwardMessage,
-    LeaseMessage, MembershipChange, Message, Payload, Proposal, RaftMessage, ReadMessage, Reconfiguration,
-    Snapshot, SnapshotMessage,
+    ChangeError, Configuration, DigestMessage, DigestOf, Entry, Envelope, Fitness, ForwardError,
+    ForwardMessage, LeaseMessage, MembershipChange, Message, Payload, Proposal, RaftMessage, ReadMessage,
+    Reconfiguration, Room, Snapshot, SnapshotMessage,
 };
 use quorate_core::kv::auth::{AuthChange, Permission, PermissionKind};
 use quorate_core::kv::lease::{LeaseCall, LeaseTime};
@@ -136,7 +136,9 @@ fn raft_number(message: &RaftMessage) -> u8 {
         RaftMessage::Heartbeat { .. } => 7,
         RaftMessage::HeartbeatReply { .. } => 8,
         RaftMessage::TimeoutNow => 9,
-        RaftMessage::Priority(_) => 10,
+        RaftMessage::Fitness(_) => 10,
+        RaftMessage::Ping => 11,
+        RaftMessage::Pong => 12,
     }
 }
 
@@ -204,7 +206,14 @@ fn raft_messages() -> Vec<RaftMessage> {
         RaftMessage::Heartbeat { commit: LogIndex(302), round: 10, replicated: LogIndex(150) },
         RaftMessage::HeartbeatReply { round: 10 },
         RaftMessage::TimeoutNow,
-        RaftMessage::Priority(200),
+        RaftMessage::Fitness(Fitness {
+            priority: 200,
+            is_able: true,
+            room: Room::Low,
+            reaches: vec![MemberId(7)],
+        }),
+        RaftMessage::Ping,
+        RaftMessage::Pong,
     ]
 }
 
@@ -515,7 +524,7 @@ fn commands() -> Vec<Command> {
 #[test]
 fn every_message_between_members_keeps_its_bytes() {
     assert_all_shown(&messages(), concern_number, 6);
-    assert_all_shown(&raft_messages(), raft_number, 11);
+    assert_all_shown(&raft_messages(), raft_number, 13);
     assert_all_shown(&read_messages(), read_number, 3);
     assert_all_shown(&forward_messages(), forward_number, 3);
     assert_all_shown(&changes(), change_number, 7);

@@ -5,6 +5,7 @@ mod compactions;
 mod handle;
 mod log;
 mod messages;
+mod parked_hub;
 mod queues;
 mod shared;
 mod snapshots;

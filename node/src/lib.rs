@@ -24,7 +24,13 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 /// or consistency.
 pub fn fatal(reason: &str) -> ! {
     tracing::error!(target: "quorate", error = reason, "this member stops");
-    std::process::exit(1)
+    exit(1)
+}
+
+/// Ends the process after its last log lines.
+fn exit(code: i32) -> ! {
+    telemetry::logging::flush();
+    std::process::exit(code)
 }
 
 /// Cryptographically random bytes.

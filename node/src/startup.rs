@@ -130,7 +130,7 @@ fn raise_limits(config: &Config) -> Result<()> {
         );
     }
     // tokio panics if it cannot open the descriptors of a runtime.
-    descriptors::Descriptors::of_process().require_enough()?;
+    descriptors::Descriptors::of_process().without_workers(config.workers).require_enough()?;
     if config.lock_memory { lock_memory() } else { Ok(()) }
 }
 

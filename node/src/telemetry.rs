@@ -4,6 +4,7 @@ pub(crate) mod audit_file;
 pub(crate) mod client_events;
 pub(crate) mod durations;
 pub(crate) mod log_file;
+pub(crate) mod log_queue;
 pub mod logging;
 pub(crate) mod member_names;
 pub(crate) mod process_metrics;

@@ -5,4 +5,4 @@ changes:
       if let Some(Waiter { local_id: Some(local_id), timeline, .. }) = waiter {
       out.push(LogEffect::Reply(local_id,
     old: Err(error)
-    new: Err(if error == RequestError::OutcomeUnknown { RequestError::LeaderChanged } else { error })
+    new: Err(if matches!(error, RequestError::OutcomeUnknown { .. }) { RequestError::LeaderChanged } else { error })

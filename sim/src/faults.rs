@@ -5,6 +5,7 @@ pub mod auto_join;
 pub mod clocks;
 pub mod control;
 pub mod directories;
+pub(crate) mod illness;
 pub mod inject;
 pub mod leaders;
 pub mod left_behind;

@@ -287,3 +287,14 @@ async fn invalid_and_duplicate_peer_urls_are_rejected() -> Result<()> {
     assert_rejected(remove(&cluster, 1).await, Code::NotFound, NOT_FOUND);
     Ok(())
 }
+
+#[tokio::test]
+async fn the_peer_port_serves_the_version_and_the_members() -> Result<()> {
+    let cluster = start(1, &[]).await?;
+    let peer = Client::new(&cluster.members[0].peer);
+    assert_contains(&peer.get_page("/version")?.1, &[r#""etcdserver":"3."#]);
+    let members: serde_json::Value = serde_json::from_str(&peer.get_page("/members")?.1)?;
+    assert_eq!(members[0]["id"], cluster.members[0].id().await?);
+    assert_eq!(members[0]["peerURLs"][0], cluster.members[0].peer_url());
+    Ok(())
+}

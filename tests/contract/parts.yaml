@@ -271,6 +271,7 @@ metrics:
   an_unreachable_collector_delays_no_request: [quorate_spans_total, quorate_spans_dropped_total]
   a_full_queue_drops_lines_and_the_next_one_counts_them:
     [quorate_audit_lines_total, quorate_audit_lines_lost_total]
+  a_blocked_output_drops_and_counts_lines: [quorate_log_lines_lost_total]
 
 # By their subjects.
 omitted metrics:

@@ -34,6 +34,21 @@ async fn watches_from_the_next_revision_miss_nothing() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_quiet_watch_misses_nothing_among_other_writes() -> Result<()> {
+    let cluster = single().await?;
+    let (mut watcher, _) = cluster.watch(watch("a", "")).await?;
+    for _ in 0..3 {
+        // Quorate parks a watch hub after fewer writes.
+        for _ in 0..40 {
+            cluster.set("b", "").await?;
+        }
+        let revision = cluster.set("a", "").await?;
+        assert_eq!(watcher.events(1).await?.remove(0).kv.unwrap_or_default().mod_revision, revision);
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn watches_from_a_future_revision_skip_earlier_events() -> Result<()> {
     let cluster = single().await?;
     let revision = cluster.revision().await?;

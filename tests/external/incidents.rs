@@ -1,5 +1,7 @@
 //! Stages incidents with three real members. The tools of an operator must name the cause of each.
 
+mod one_member;
+
 use harness::{
     prelude::*,
     users::{self, FAST_LOGINS, PASSWORD},
@@ -52,11 +54,7 @@ async fn slow_and_hung_disks_are_named_until_they_recover() -> Result<()> {
     incident.words = vec!["Writes are blocked".into(), "an fsync hangs".into()];
     incident.assert_status().await?;
     fs::remove_file(incident.cluster.path("HUNG_DISK"))?;
-    eventually("the finding ends", async || {
-        let (code, verdict) = incident.verdict().await?;
-        Ok(code < 2 && !incident.is_named_in(&verdict))
-    })
-    .await
+    incident.assert_over().await
 }
 
 #[tokio::test]
@@ -221,6 +219,19 @@ impl Incident {
         eventually("the status names the cause", async || {
             let (code, verdict) = self.verdict().await?;
             ensure!(code != 0 && self.is_named_in(&verdict), "{verdict:#}");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until the finding has ended, and all members serve.
+    async fn assert_over(&self) -> Result<()> {
+        eventually("the finding ends", async || {
+            let (code, verdict) = self.verdict().await?;
+            ensure!(code < 2 && !self.is_named_in(&verdict), "{verdict:#}");
+            for member in &self.cluster.members {
+                member.client.set("over", "").await?;
+            }
             Ok(())
         })
         .await

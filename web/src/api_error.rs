@@ -350,8 +350,10 @@ fn of_request(error: &RequestError) -> ErrorReply {
             Unavailable,
             "etcdserver: this member's state differs from the others' and is being replaced",
         ),
-        RequestError::TimedOut { .. } => reply(Unavailable, "etcdserver: request timed out"),
-        RequestError::OutcomeUnknown { .. } => {
+        RequestError::TimedOut { .. } | RequestError::OutcomeUnknown { leader_failed: false, .. } => {
+            reply(Unavailable, "etcdserver: request timed out")
+        }
+        RequestError::OutcomeUnknown { leader_failed: true, .. } => {
             reply(Unavailable, "etcdserver: request timed out, possibly due to previous leader failure")
         }
         RequestError::Auth(error) => of_auth(*error),
@@ -423,7 +425,7 @@ mod tests {
             RequestError::NotEnoughStarted => RequestError::Unhealthy,
             RequestError::Unhealthy => RequestError::Stopped,
             RequestError::Stopped => RequestError::timed_out(),
-            RequestError::TimedOut { .. } => RequestError::outcome_unknown(),
+            RequestError::TimedOut { .. } => RequestError::outcome_unknown(true),
             RequestError::OutcomeUnknown { .. } => RequestError::StorageFailed,
             RequestError::StorageFailed => RequestError::Diverged,
             RequestError::Diverged => RequestError::Auth(AuthError::RootUserMissing),

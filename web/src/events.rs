@@ -35,6 +35,8 @@ pub struct LogControl {
     pub level: fn() -> &'static str,
     /// Changes the level, or returns the reason why it cannot be changed.
     pub set_level: fn(&str) -> Result<(), String>,
+    /// Returns how long an output of the log has been blocked.
+    pub blocked_for: fn() -> std::time::Duration,
 }
 
 type Listener = Box<dyn Fn(ServerEvent<'_>) + Send + Sync>;

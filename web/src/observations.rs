@@ -23,7 +23,7 @@ use quorate_core::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -132,6 +132,7 @@ struct Recent {
     slow_periods: VecDeque<TimedEvent>,
     slow_requests: VecDeque<Value>,
     peers: BTreeSet<HexId>,
+    dial_errors: BTreeMap<HexId, String>,
     certificate: Option<ExpiringCertificate>,
 }
 
@@ -225,6 +226,14 @@ impl Observations {
         self.recent().certificate = certificate;
     }
 
+    /// Sets the reason why this member cannot connect to a peer; `None` once it can, or no longer tries.
+    pub fn set_dial_error(&self, peer: MemberId, error: Option<String>) {
+        match error {
+            Some(error) => self.recent().dial_errors.insert(HexId(peer), error),
+            None => self.recent().dial_errors.remove(&HexId(peer)),
+        };
+    }
+
     /// Counts slow requests for the timeline.
     pub fn count_slow(&self, took: Duration) {
         let (at_ms, took_ms, mut recent) = (now_ms(), milliseconds(took), self.recent());
@@ -300,7 +309,8 @@ impl Observations {
 
     pub(crate) fn symptoms(&self, quota_bytes: i64) -> Symptoms {
         let certificate = self.recent().certificate.clone();
-        Symptoms { certificate, ..Symptoms::of(&self.samples(), quota_bytes) }
+        let dial_errors = self.recent().dial_errors.clone().into_iter().collect();
+        Symptoms { certificate, dial_errors, ..Symptoms::of(&self.samples(), quota_bytes) }
     }
 
     pub(crate) fn samples(&self) -> MutexGuard<'_, Samples> {

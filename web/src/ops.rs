@@ -46,12 +46,7 @@ pub(crate) fn configure_probes<B: Backend>(config: &mut ServiceConfig, service: 
 }
 
 fn version<B: Backend>(service: &Service<B>) -> HttpResponse {
-    let versions = &service.server.options().versions;
-    // Written by hand to keep etcd's order of fields.
-    let body = format!(
-        r#"{{"etcdserver":"{}","etcdcluster":"{}","storage":"{}"}}"#,
-        versions.server, versions.cluster, versions.storage
-    );
+    let body = service.server.options().versions.page();
     HttpResponse::Ok().content_type(ContentType::json()).body(body)
 }
 

@@ -36,6 +36,17 @@ pub struct Versions {
     pub storage: String,
 }
 
+impl Versions {
+    /// The body of `/version`, with etcd's order of fields.
+    #[must_use]
+    pub fn page(&self) -> String {
+        format!(
+            r#"{{"etcdserver":"{}","etcdcluster":"{}","storage":"{}"}}"#,
+            self.server, self.cluster, self.storage
+        )
+    }
+}
+
 impl Default for Versions {
     fn default() -> Self {
         Self { server: "3.7.5".into(), cluster: "3.7.0".into(), storage: "3.7.0".into() }

@@ -41,6 +41,12 @@ impl Url {
         }
     }
 
+    /// The part after the scheme, as in the HTTP header `Host`.
+    #[must_use]
+    pub fn authority(&self) -> &str {
+        self.0.split_once("://").map_or(&self.0, |(_, rest)| rest)
+    }
+
     /// Parses a list. As in etcd, the result is sorted and has no duplicates.
     ///
     /// # Errors

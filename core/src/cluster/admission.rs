@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of members whose last process is remembered. No cluster has nearly as many.
 pub const MEMBERS_SEEN_MAX: usize = 64;
-/// Maximum number of connections per member: two, plus those whose end has not been noticed yet.
+/// Maximum number of connections per member: four, plus those whose end has not been noticed yet.
 pub const MEMBER_CONNECTIONS_MAX: usize = 16;
 
 /// The error of a removed member, with etcd's text.
@@ -333,6 +333,12 @@ impl Admission {
         if let Some(seen) = self.seen.get_mut(&peer.member).filter(|seen| seen.process == peer.process) {
             seen.heard = now;
         }
+    }
+
+    /// Whether the newest process of a member has a control connection.
+    #[must_use]
+    pub fn is_connected(&self, member: MemberId) -> bool {
+        self.seen.get(&member).is_some_and(|seen| seen.control_connections > 0)
     }
 
     /// Records the end of a connection. Returns whether the member is gone: whether this was the last control

@@ -168,7 +168,11 @@ impl RaftMessage {
             }
             Self::HeartbeatReply { round } => write!(f, "HeartbeatReply@{term} round={round}"),
             Self::TimeoutNow => write!(f, "TimeoutNow@{term}"),
-            Self::Priority(priority) => write!(f, "Priority@{term} {priority}"),
+            Self::Fitness(of) => {
+                write!(f, "Fitness@{term} priority={} able={} room={:?}", of.priority, of.is_able, of.room)
+            }
+            Self::Ping => write!(f, "Ping@{term}"),
+            Self::Pong => write!(f, "Pong@{term}"),
         }
     }
 }
@@ -218,6 +222,7 @@ impl Display for ConsensusEffect {
                 write!(f, "became follower(n{leader})@{term}")
             }
             Self::RoleChanged { term, role, .. } => write!(f, "became {role}@{term}"),
+            Self::GivingUp(trouble) => write!(f, "giving up the lead: {trouble}"),
             Self::Yielding { to } => write!(f, "yielding to n{to}"),
             Self::Lease { from, .. } => write!(f, "n{from} sends a message about leases"),
             Self::LogDamaged { segment, through } => {

@@ -1,6 +1,6 @@
 //! The inputs, the effects and the status of the consensus actor.
 
-use super::{DigestMessage, Envelope, LeaseMessage, Role, SnapshotMessage};
+use super::{DigestMessage, DiskShortage, Envelope, LeaseMessage, Role, SnapshotMessage, Trouble};
 use crate::command::RequestError;
 use crate::kv::lease::LeaseClockCounts;
 use crate::storage::WalOp;
@@ -107,6 +107,8 @@ pub enum ConsensusEffect {
     RoleChanged { term: Term, role: Role, leader: Option<MemberId> },
     /// This leader transfers its leadership to a member with a higher priority.
     Yielding { to: MemberId },
+    /// This leader transfers its leadership or steps down, because it cannot do its work.
+    GivingUp(Trouble),
     /// A message about leases from another member in the current term.
     Lease { from: MemberId, message: LeaseMessage },
     /// A segment of this member's log is corrupt. It is removed once the state is synced through that entry.
@@ -161,6 +163,10 @@ pub enum ToStateHalf {
     SyncThrough(LogIndex),
     /// Whether new rows must stay in memory, because the disk has no room for them.
     HoldRows(bool),
+    /// Whether the disk of this member has reached its reserve.
+    SaveSpace(bool),
+    /// Delete the rows of an interrupted snapshot, because the next one needs their space.
+    DropUnfinished,
     /// Another member's digest of its state.
     Digest { from: MemberId, message: DigestMessage },
 }
@@ -209,10 +215,24 @@ pub struct RaftStatus {
     pub is_learner: bool,
     pub leader_changes: u64,
     pub proposals_pending: u64,
+    /// The reason why this member should not lead.
+    pub trouble: Option<Trouble>,
+    pub shortage: Option<DiskShortage>,
     /// Counted only while this member led.
     pub led: LeaderCounts,
     /// Counted by this leader's lease clock.
     pub leases: LeaseClockCounts,
+}
+
+impl RaftStatus {
+    /// A member that cannot follow its leader reports none, so that its clients and their watches move on.
+    #[must_use]
+    pub fn for_clients(self) -> Self {
+        Self {
+            leader: self.leader.filter(|_| !self.shortage.is_some_and(DiskShortage::stops_member)),
+            ..self
+        }
+    }
 }
 
 /// Events on this member while it led, since its process started. For metrics.

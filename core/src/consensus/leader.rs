@@ -1,7 +1,7 @@
 //! The leader's own data and duties: heartbeats, check-quorum and leadership transfer.
 
 use super::{
-    ConsensusEffect, Payload, RaftMessage, Reconfiguration,
+    ConsensusEffect, Fitness, Payload, RaftMessage, Reconfiguration, Trouble,
     proposal::{DedupWindow, Deferred},
     quorum,
     read_index::Rounds,
@@ -19,7 +19,7 @@ pub(super) struct Leader {
     /// All other members, and recently removed ones.
     pub(super) peers: BTreeMap<MemberId, Progress>,
     pub(super) rounds: Rounds,
-    /// The voters that have reported a priority in this term.
+    /// The members that have reported within the last election timeout.
     pub(super) standings: BTreeMap<MemberId, Standing>,
     /// Forwarded requests of this term, by the member that received them.
     pub(super) dedup: BTreeMap<MemberId, DedupWindow>,
@@ -32,6 +32,12 @@ pub(super) struct Leader {
     pub(super) heartbeat_at: Monotonic,
     /// The first entry of this term.
     pub(super) term_start: LogIndex,
+    /// The last entry that a quorum has stored, and when the quorum last made progress or had the whole log.
+    pub(super) stored: (LogIndex, Monotonic),
+    /// Trouble that only this leader has, and since when.
+    pub(super) trouble: Option<(Trouble, Monotonic)>,
+    /// How often the wait before a transfer because of trouble has doubled.
+    pub(super) doublings: u32,
 }
 
 /// A leadership transfer in progress. Proposals wait for its end.
@@ -43,10 +49,10 @@ pub(super) struct Transfer {
     pub(super) asked: bool,
 }
 
-/// The leader's record of a member that reports its priority.
+/// The leader's record of a member that reports its fitness.
 #[derive(Debug)]
 pub(super) struct Standing {
-    pub(super) priority: u8,
+    pub(super) fitness: Fitness,
     pub(super) reported: Monotonic,
     /// An end of the leader's log and its time. It advances once the member has this entry.
     pub(super) goal: (LogIndex, Monotonic),
@@ -70,6 +76,9 @@ impl Leader {
             transfer: None,
             heartbeat_at: now + shared.settings.heartbeat_interval,
             term_start,
+            stored: (LogIndex(0), now),
+            trouble: None,
+            doublings: 0,
         };
         shared.begin_cluster_time();
         shared.append_own(Payload::Empty);
@@ -81,7 +90,7 @@ impl Leader {
         if !self.check_quorum(shared) {
             return false;
         }
-        if !self.check_transfer(shared) {
+        if !self.check_transfer(shared) || !self.check_trouble(shared, out) {
             return false;
         }
         let interval = shared.settings.heartbeat_interval;
@@ -128,7 +137,7 @@ impl Leader {
 
     // Leadership transfer (Raft thesis §3.10).
 
-    /// The member to transfer leadership to: the voter with the highest priority, then with the longest log,
+    /// The member to transfer leadership to: the voter with the highest rank, then with the longest log,
     /// then the one heard last. `None` if this member is the only voter.
     pub(super) fn successor(&self, shared: &Shared) -> Option<MemberId> {
         let voters = self.peers.iter().filter(|(id, _)| shared.configuration().is_voter(**id));

@@ -1,7 +1,7 @@
 //! Messages between members, one enum per concern. All enums are append-only: variant numbers are on the
 //! wire.
 
-use super::{DigestMessage, Proposal, Reconfiguration};
+use super::{DigestMessage, Fitness, Proposal, Reconfiguration};
 use crate::kv::lease::{LeaseCall, LeaseTime};
 use crate::storage::Position;
 use crate::types::entry::{ChangeError, Configuration, ENTRY_OVERHEAD_BYTES, Entry};
@@ -58,9 +58,12 @@ pub enum RaftMessage {
     HeartbeatReply { round: u64 },
     /// Start a campaign now (leadership transfer, Raft thesis §3.10).
     TimeoutNow,
-    /// The sender's priority as a leader, or 0 while it should not lead. From a leader, it also requests the
-    /// receiver's priority.
-    Priority(u8),
+    /// A follower's report, after a heartbeat.
+    Fitness(Fitness),
+    /// From the leader, a request for `Fitness`. From a follower, a request for `Pong`.
+    Ping,
+    /// Shows that two followers reach each other.
+    Pong,
 }
 
 /// Linearizable reads that a follower received (ReadIndex, Raft thesis §6.4).
@@ -150,7 +153,7 @@ pub struct Snapshot {
     pub compact_revision: Revision,
     /// The configuration at `last`, with both halves if it is joint.
     pub configuration: Configuration,
-    /// Approximate size of the sender's store. Used to show progress only.
+    /// The approximate disk space that the state needs.
     pub bytes: u64,
 }
 
@@ -218,7 +221,9 @@ impl Message {
                     | RaftMessage::Appended { .. }
                     | RaftMessage::AppendRejected { .. }
                     | RaftMessage::HeartbeatReply { .. }
-                    | RaftMessage::Priority(_)
+                    | RaftMessage::Fitness(_)
+                    | RaftMessage::Ping
+                    | RaftMessage::Pong
                     | RaftMessage::PreVote { .. }
                     | RaftMessage::RequestVote { .. }
             ),
@@ -273,7 +278,9 @@ impl RaftMessage {
             Self::PreVoteReply { .. }
             | Self::Vote { .. }
             | Self::HeartbeatReply { .. }
-            | Self::Priority(_)
+            | Self::Fitness(_)
+            | Self::Ping
+            | Self::Pong
             | Self::TimeoutNow => LogIndex(0),
         }
     }

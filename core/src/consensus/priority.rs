@@ -1,13 +1,12 @@
 //! The preferred leader. Priorities change only the time of campaigns and start ordinary leadership
 //! transfers. They never decide a vote, so they can neither break safety nor prevent an election.
 //!
-//! A follower reports its priority after heartbeats, or 0 while it should not lead. A leader *yields* to a
-//! voter of a higher priority that has been healthy for a while. Each attempt doubles the next wait, because a
-//! member may look healthy and fail whenever it leads. If all members have the default priority, none sends a
-//! report.
+//! A follower reports its [`Fitness`] after heartbeats, unless it is healthy and has the default priority. A leader
+//! *yields* to a voter of a higher priority that has been healthy for a while, and that reaches all voters that the
+//! leader reaches. Each attempt doubles the next wait, because a member may look healthy and fail whenever it leads.
 
 use super::{
-    Consensus, ConsensusEffect, RaftMessage,
+    Consensus, ConsensusEffect, Fitness, RaftMessage, Room,
     leader::{Leader, Standing},
     shared::Shared,
 };
@@ -23,41 +22,74 @@ const HEALTHY_TIMEOUTS: u32 = 5;
 const DOUBLINGS_MAX: u32 = 6;
 /// Election timeouts without an attempt after which the wait is short again.
 const FORGET_TIMEOUTS: u32 = 3_600;
-/// How long a member reports 0 after a sign of trouble. Lasting trouble repeats its sign within this time.
+/// How long a member declines the lead after a sign of trouble. Lasting trouble repeats its sign within this time.
 const DECLINE_TIME: Duration = Duration::from_secs(5);
 
 impl Shared {
-    /// The addition to each election timer. With priority 0, the timers of all other members end earlier.
+    /// The addition to each election timer. The timers of healthy members end first, then those of members with
+    /// priority 0, then those of members in trouble.
     pub(super) fn campaign_delay(&self) -> Duration {
-        if self.settings.priority == 0 { self.settings.election_timeout } else { Duration::ZERO }
+        let timeouts = if self.trouble().is_some() { 2 } else { u32::from(self.settings.priority == 0) };
+        self.settings.election_timeout * timeouts
     }
 
-    /// Reports a priority other than the default, after a heartbeat.
-    pub(super) fn announce_priority(&mut self, leader: MemberId, out: &mut Vec<ConsensusEffect>) {
-        if self.settings.priority != DEFAULT_PRIORITY {
-            self.report_priority(leader, out);
+    fn is_able(&self) -> bool {
+        self.may_lead()
+            && self.now >= self.preference.declines_until.max(self.health.cannot_commit_until)
+            && self.health.room != Room::Full
+            && self.apply_lag() < self.lag_max()
+            && !self.is_full()
+            && !self.durability.is_stalled(self.now, self.lag_max())
+    }
+
+    /// Runs after each heartbeat.
+    pub(super) fn report_if_unusual(&mut self, leader: MemberId, out: &mut Vec<ConsensusEffect>) {
+        let is_unable_voter = self.configuration().is_voter(self.member()) && !self.is_able();
+        if self.settings.priority != DEFAULT_PRIORITY || self.health.room != Room::Enough || is_unable_voter {
+            self.report_fitness(leader, out);
         }
     }
 
-    fn report_priority(&mut self, leader: MemberId, out: &mut Vec<ConsensusEffect>) {
+    fn report_fitness(&mut self, leader: MemberId, out: &mut Vec<ConsensusEffect>) {
         // Every read round has a heartbeat, too.
         if self.now < self.preference.report_at {
             return;
         }
-        self.preference.report_at = self.now + self.settings.heartbeat_interval / 2;
-        let is_fit = self.may_lead()
-            && self.now >= self.preference.declines_until
-            && !self.is_full()
-            && !self.durability.is_stalled(self.now, self.lag_max());
-        self.send(leader, RaftMessage::Priority(if is_fit { self.settings.priority } else { 0 }), out);
+        let (now, lag_max, priority, is_able) =
+            (self.now, self.lag_max(), self.settings.priority, self.is_able());
+        self.preference.report_at = now + self.settings.heartbeat_interval / 2;
+        self.preference.pongs.retain(|_, at| now.since(*at) < lag_max);
+        let reaches = self.preference.pongs.keys().copied().collect();
+        self.send(
+            leader,
+            RaftMessage::Fitness(Fitness { priority, is_able, room: self.health.room, reaches }),
+            out,
+        );
+        if is_able && priority > 0 {
+            let followers =
+                self.configuration().voters.iter().filter(|id| ![leader, self.member()].contains(id));
+            followers.for_each(|id| self.send(*id, RaftMessage::Ping, out));
+        }
+    }
+
+    pub(super) fn on_ping(&mut self, from: MemberId, out: &mut Vec<ConsensusEffect>) {
+        if self.leader == Some(from) {
+            self.report_fitness(from, out);
+        } else {
+            self.send(from, RaftMessage::Pong, out);
+        }
+    }
+
+    pub(super) fn on_pong(&mut self, from: MemberId) {
+        self.preference.pongs.insert(from, self.now);
     }
 
     /// The delay of a healthy member. It leaves time for the election before a transfer times out.
-    fn lag_max(&self) -> Duration {
+    pub(super) fn lag_max(&self) -> Duration {
         self.settings.election_timeout / 2
     }
 
-    fn is_recent(&self, time: Monotonic) -> bool {
+    pub(super) fn is_recent(&self, time: Monotonic) -> bool {
         self.now.since(time) < self.lag_max()
     }
 }
@@ -68,11 +100,12 @@ impl Leader {
     pub(super) fn yield_if_due(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) {
         let (now, own, timeout) = (shared.now, shared.settings.priority, shared.settings.election_timeout);
         if own < DEFAULT_PRIORITY {
-            self.peers.keys().for_each(|peer| shared.send(*peer, RaftMessage::Priority(own), out));
+            self.peers.keys().for_each(|peer| shared.send(*peer, RaftMessage::Ping, out));
         }
         self.judge_health(shared);
-        let better = self.standings.iter().filter(|(_, standing)| standing.priority > own);
-        let best = better.filter_map(|(id, of)| Some((Reverse(of.priority), of.healthy_since?, *id))).min();
+        let better = self.standings.iter().filter(|(_, standing)| standing.fitness.priority > own);
+        let best =
+            better.filter_map(|(id, of)| Some((Reverse(of.fitness.priority), of.healthy_since?, *id))).min();
         let Some((_, since, to)) = best else { return };
         let preference = &mut shared.preference;
         if now.since(preference.yielded_at) >= timeout * FORGET_TIMEOUTS {
@@ -88,28 +121,42 @@ impl Leader {
 
     /// A healthy voter reports without a gap and keeps up with the log. Any transfer restarts all waits.
     fn judge_health(&mut self, shared: &Shared) {
-        self.standings.retain(|id, _| shared.configuration().voters.contains(id));
+        self.standings.retain(|_, of| shared.now.since(of.reported) < shared.settings.election_timeout);
+        if self.standings.is_empty() {
+            return;
+        }
+        let voters = &shared.configuration().voters;
+        let reached: Vec<MemberId> = voters.iter().copied().filter(|id| self.hears(*id, shared)).collect();
         for (id, standing) in &mut self.standings {
             if self.peers.get(id).is_some_and(|peer| peer.matched >= standing.goal.0) {
                 standing.goal = (shared.log.last().index, shared.now);
             }
             let is_healthy = self.transfer.is_none()
+                && voters.contains(id)
+                && standing.fitness.should_lead()
+                && reached.iter().all(|other| other == id || standing.fitness.reaches.contains(other))
                 && shared.is_recent(standing.reported)
                 && shared.is_recent(standing.goal.1);
             standing.healthy_since = is_healthy.then_some(standing.healthy_since.unwrap_or(shared.now));
         }
     }
 
-    /// The priority of a possible successor. `None` if it is silent or behind, or if no voter reports one.
-    pub(super) fn rank(&self, member: MemberId, shared: &Shared) -> Option<u8> {
+    /// Whether another member has recently answered.
+    pub(super) fn hears(&self, member: MemberId, shared: &Shared) -> bool {
+        self.peers.get(&member).is_some_and(|peer| shared.is_recent(peer.heard))
+    }
+
+    /// Orders possible successors: by their ability, their room, and their priority. `None` if the member is silent
+    /// or behind, or if no member reports.
+    pub(super) fn rank(&self, member: MemberId, shared: &Shared) -> Option<(bool, bool, u8)> {
         let peer = self.peers.get(&member).filter(|_| !self.standings.is_empty())?;
-        let (priority, keeps_up) = self
-            .standings
-            .get(&member)
-            .map_or((DEFAULT_PRIORITY, peer.next > shared.commit && !peer.is_probing()), |standing| {
-                (standing.priority, shared.is_recent(standing.goal.1))
-            });
-        (keeps_up && shared.is_recent(peer.heard)).then_some(priority)
+        let (rank, keeps_up) = match self.standings.get(&member) {
+            None => ((true, true, DEFAULT_PRIORITY), peer.next > shared.commit && !peer.is_probing()),
+            Some(Standing { fitness, goal, .. }) => {
+                ((fitness.is_able, fitness.should_lead(), fitness.priority), shared.is_recent(goal.1))
+            }
+        };
+        (keeps_up && self.hears(member, shared)).then_some(rank)
     }
 }
 
@@ -119,17 +166,13 @@ impl Consensus {
         self.shared.preference.declines_until = self.shared.now + DECLINE_TIME;
     }
 
-    pub(super) fn on_priority(&mut self, from: MemberId, priority: u8, out: &mut Vec<ConsensusEffect>) {
-        if let Some((leader, shared)) = self.leading() {
-            let goal = (shared.log.last().index, shared.now);
-            let first = Standing { priority, reported: shared.now, goal, healthy_since: None };
-            let standing = leader.standings.entry(from).or_insert(first);
-            if standing.priority != priority || !shared.is_recent(standing.reported) {
-                standing.healthy_since = None;
-            }
-            (standing.priority, standing.reported) = (priority, shared.now);
-        } else if self.shared.leader == Some(from) {
-            self.shared.report_priority(from, out);
-        }
+    pub(super) fn on_fitness(&mut self, from: MemberId, fitness: Fitness) {
+        let Some((leader, shared)) = self.leading() else { return };
+        let earlier = leader.standings.get(&from);
+        let goal = earlier.map_or((shared.log.last().index, shared.now), |of| of.goal);
+        let healthy_since = earlier
+            .filter(|of| of.fitness.priority == fitness.priority && shared.is_recent(of.reported))
+            .and_then(|of| of.healthy_since.filter(|_| fitness.should_lead()));
+        leader.standings.insert(from, Standing { fitness, reported: shared.now, goal, healthy_since });
     }
 }

@@ -62,6 +62,13 @@ struct Sent {
     repeatable: Option<Bytes>,
 }
 
+impl Sent {
+    /// `led_term`: the current term, if its leader is known.
+    fn late_error(&self, led_term: Option<Term>) -> RequestError {
+        RequestError::OutcomeUnknown { leader_failed: led_term != Some(self.term) }
+    }
+}
+
 #[derive(Debug)]
 struct Held {
     /// The time of the first flush after the request arrived. Requests of one flush share this time, so they
@@ -392,7 +399,11 @@ impl Shared {
                 let content = Content::Command(Proposal { request, command });
                 self.proposals.held.push_back(Held { since: Some(since), waiter, content });
             } else {
-                out.push(self.proposals.reject(request, waiter, RequestError::OutcomeUnknown));
+                out.push(self.proposals.reject(
+                    request,
+                    waiter,
+                    RequestError::OutcomeUnknown { leader_failed: true },
+                ));
             }
         }
         self.proposals.held.append(&mut newer);
@@ -411,7 +422,8 @@ impl Shared {
                 break;
             }
             let (request, sent) = oldest.remove_entry();
-            out.push(self.proposals.reject(request, sent.waiter, RequestError::OutcomeUnknown));
+            let error = sent.late_error(self.leader.map(|_| self.term));
+            out.push(self.proposals.reject(request, sent.waiter, error));
         }
     }
 }
@@ -428,23 +440,24 @@ impl Consensus {
         self.leader().map_or(0, |leader| leader.deferred.proposals.values().map(Vec::len).sum())
     }
 
-    /// Removes the waiters whose deadline has passed. The last field of a result is true if the request is in
-    /// no log: it is withdrawn and will never be applied. Otherwise its outcome is unknown.
+    /// Removes the waiters whose deadline has passed, and returns them with their errors. A request that is in no
+    /// log is withdrawn and will never be applied. The outcome of any other is unknown.
     pub fn expire_waiters(
         &mut self,
         mut is_over: impl FnMut(Monotonic) -> bool,
-    ) -> Vec<(RequestId, Waiter, bool)> {
+    ) -> Vec<(RequestId, Waiter, RequestError)> {
+        let led_term = self.shared.leader.map(|_| self.shared.term);
         let Proposals { held, sent, waiters, .. } = &mut self.shared.proposals;
         let mut expired = Vec::new();
         held.retain(|held| {
             let over = held.waiter.filter(|waiter| is_over(waiter.deadline));
-            expired.extend(over.map(|waiter| (held.request(), waiter, true)));
+            expired.extend(over.map(|waiter| (held.request(), waiter, RequestError::TimedOut)));
             over.is_none()
         });
         for (request, sent) in sent {
             if let Some(waiter) = sent.waiter.take_if(|waiter| is_over(waiter.deadline)) {
                 sent.repeatable = None;
-                expired.push((*request, waiter, false));
+                expired.push((*request, waiter, sent.late_error(led_term)));
             }
         }
         *waiters -= expired.len();

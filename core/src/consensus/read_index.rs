@@ -15,6 +15,9 @@ use alloc::{
 
 /// Reads per `ReadIndex` message.
 pub(crate) const READS_PER_MESSAGE: usize = 4_096;
+/// Election timeouts for which a follower waits for the answer to a read. It may take three round trips: one to
+/// the leader, one for the open round, and one for its own.
+const ANSWER_TIMEOUTS: u32 = 3;
 
 /// Reads that this member received.
 #[derive(Debug, Default)]
@@ -182,20 +185,22 @@ impl Shared {
 
     #[cfg(any(debug_assertions, feature = "test-hooks"))]
     pub(super) fn check_invariants_of_reads(&self) {
-        let oldest = [self.reads.oldest_unsent(), self.reads.sent.values().next().copied()];
-        let is_overdue = |arrived: &Monotonic| *arrived + self.settings.election_timeout <= self.now;
-        assert!(!oldest.iter().flatten().any(is_overdue), "a read outlives its time: {oldest:?}");
+        let sent = self.reads.sent.values().next().copied();
+        for (oldest, timeouts) in [(self.reads.oldest_unsent(), 1), (sent, ANSWER_TIMEOUTS)] {
+            let limit = self.settings.election_timeout * timeouts;
+            assert!(oldest.is_none_or(|at| self.now < at + limit), "a read outlives its time: {oldest:?}");
+        }
         assert!(self.leader.is_some() || self.reads.sent.is_empty(), "a read waits for a lost leader");
     }
 
-    /// Rejects reads that had no leader, or no answer, for an election timeout.
+    /// Rejects reads that had no leader for an election timeout, or no answer for [`ANSWER_TIMEOUTS`].
     pub(super) fn expire_reads(&mut self, out: &mut Vec<ConsensusEffect>) {
         let (now, limit) = (self.now, self.settings.election_timeout);
         while let Some((_, read)) = self.reads.unsent.pop_front_if(|(since, _)| now.since(*since) >= limit) {
             out.push(ConsensusEffect::RejectRead(read, RequestError::NoLeader));
         }
         while let Some(oldest) = self.reads.sent.first_entry() {
-            if now.since(*oldest.get()) < limit {
+            if now.since(*oldest.get()) < limit * ANSWER_TIMEOUTS {
                 break;
             }
             out.push(ConsensusEffect::RejectRead(oldest.remove_entry().0, RequestError::TimedOut));

@@ -79,6 +79,7 @@ impl Leader {
     fn send_append(&mut self, peer: MemberId, shared: &Shared, out: &mut Vec<ConsensusEffect>) -> bool {
         let limits = shared.settings.limits;
         let (round, commit) = (self.rounds.newest, shared.commit);
+        let is_spared = self.spares(peer, shared);
         let Some(progress) = self.peers.get_mut(&peer) else { return false };
         if progress.waits_for_snapshot() {
             return false;
@@ -99,7 +100,7 @@ impl Leader {
         } else {
             has_entries || progress.probe_due || progress.commit_sent < commit
         };
-        if !is_useful {
+        if !is_useful || is_spared {
             return false;
         }
         let entries = if !has_entries || probed.is_some() {

@@ -2,14 +2,14 @@
 //! them.
 
 use super::{
-    ConsensusEffect, Envelope, LeaderCounts, Message, Role, Settings, cluster_clock::ClusterClock,
+    ConsensusEffect, Envelope, LeaderCounts, Message, Role, Room, Settings, cluster_clock::ClusterClock,
     durability::Durability, log_check::LogCheck, log_tail::Log, membership::Membership, proposal::Proposals,
     read_index::Reads,
 };
 use crate::types::entry::{Configuration, MemberHistory};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, Term, WallMs};
 use crate::wal::Record;
-use alloc::vec::Vec;
+use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_core::RngCore;
@@ -57,6 +57,7 @@ pub(super) struct Shared {
     pub(super) proposals: Proposals,
     pub(super) reads: Reads,
     pub(super) preference: Preference,
+    pub(super) health: Health,
     pub(super) announced: (Term, Role, Option<MemberId>),
     pub(super) leader_changes: u64,
     pub(super) led: LeaderCounts,
@@ -82,6 +83,17 @@ pub(super) struct Preference {
     /// The last attempt to yield.
     pub(super) yielded_at: Monotonic,
     pub(super) doublings: u32,
+    /// The last answer of each follower to a ping. Each report drops the old ones.
+    pub(super) pongs: BTreeMap<MemberId, Monotonic>,
+}
+
+/// The signs of this member's own trouble, see [`super::trouble`].
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    pub(super) room: Room,
+    /// A delivered entry and its time. It advances once this entry is applied.
+    pub(super) apply_goal: (LogIndex, Monotonic),
+    pub(super) cannot_commit_until: Monotonic,
 }
 
 impl Shared {

@@ -69,7 +69,7 @@ impl<R: StateReader> Machine<R> {
             revision: tables.applied.revision,
             compact_revision: tables.compact_revision,
             configuration,
-            bytes: self.applier.store.size.stored_bytes + self.view.other_bytes(),
+            bytes: self.view.snapshot_bytes(),
         }))
     }
 
@@ -90,6 +90,7 @@ impl<R: StateReader> Machine<R> {
         );
         self.applier.observer = before.applier.observer;
         self.replies = before.replies;
+        self.save_space(before.saves_space);
     }
 
     /// Requests that are applied but have no reply yet.

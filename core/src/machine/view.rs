@@ -1,6 +1,7 @@
 //! An immutable view of the whole state, for readers.
 
 use super::ImportCheck;
+use super::size::StateSize;
 use crate::cluster::feature_level::FeatureLevels;
 use crate::command::{
     Alarm, COMMAND_BYTES, Command, CompareTarget, Member, MemberAttributes, Op, OpReply, Prepared, Range,
@@ -253,15 +254,27 @@ impl<R: StateReader> View<R> {
         self.store.size.plain_bytes + self.other_bytes()
     }
 
-    /// The disk space that a delete of all keys needs, before a compaction frees any. Takes constant time.
+    /// The sizes that decide about disk space. Takes constant time.
     #[must_use]
-    pub fn deletion_bytes(&self) -> u64 {
+    pub fn state_size(&self) -> StateSize {
         // A deleted key is in the revision table, in the index log, in the journal of each, and in a checkpoint.
         const COPIES: u64 = 5;
         const COPY_OVERHEAD_BYTES: u64 = 40;
         let keys = self.store.size.key_bytes + self.store.index.sum().count * COPY_OVERHEAD_BYTES;
-        // Other rows get a tombstone each, and are then merged.
-        COPIES * keys + 2 * self.other_bytes()
+        let has_peers = self.configuration().peer_urls.len() > 1;
+        StateSize {
+            stored_bytes: self.size_bytes(),
+            // Other rows get a tombstone each, and are then merged.
+            deletion_bytes: COPIES * keys + 2 * self.other_bytes(),
+            snapshot_bytes: has_peers.then(|| self.snapshot_bytes()),
+        }
+    }
+
+    /// The approximate disk space of a copy of this state: its rows and its index.
+    pub(super) fn snapshot_bytes(&self) -> u64 {
+        const VERSION_OVERHEAD_BYTES: u64 = 40;
+        let size = self.store.size;
+        size.stored_bytes + size.key_bytes + size.versions * VERSION_OVERHEAD_BYTES + self.other_bytes()
     }
 
     /// The oldest version that a compaction at `revision` must still remove. Visits the whole index.

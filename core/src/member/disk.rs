@@ -3,11 +3,16 @@
 //! | free space | the member |
 //! |---|---|
 //! | below twice the reserve | keeps its WAL short |
-//! | below the reserve | rejects writes that add data, and raises the NOSPACE alarm |
-//! | below half of the reserve, and below 64 MiB | drops large batches of puts from its leader |
+//! | too little for a snapshot of its state | has reached its default quota |
+//! | below the reserve | gives up the lead to a member with room |
+//! | critical | accepts a last few puts, and then stays behind |
 //! | below [`EXHAUSTED_BYTES`] | keeps new rows in memory, and leaves the state store as it is |
+//!
+//! The cluster rejects puts only if no quorum has room, see [`crate::consensus::Consensus::voter_without_room`].
 
-use crate::types::Monotonic;
+use crate::consensus::{DiskShortage, Room, ShortageKind};
+use crate::machine::StateSize;
+use crate::types::{Monotonic, SnapshotId};
 use core::time::Duration;
 
 /// How often a host measures the free space.
@@ -17,16 +22,19 @@ pub const DISK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const RESERVE_BYTES: u64 = 256 << 20;
 /// The reserve of the smallest disks, on which it is otherwise a third: the next segment of the WAL must fit.
 pub(crate) const RESERVE_BYTES_MIN: u64 = 40 << 20;
-/// The part of the reserve that a follower keeps for compactions while it catches up.
+/// The part of the reserve that a follower keeps for compactions, even if it must stay behind.
 const CRITICAL_BYTES: u64 = 64 << 20;
 /// With less free space, a write of the state store may fail, which ends the process.
 pub(crate) const EXHAUSTED_BYTES: u64 = 4 << 20;
 /// Copies of an entry that may be on the disk at once: in the WAL, in the journal, and in a table.
 const COPIES: u64 = 3;
-/// How long the disk must have room before the alarm is cleared.
-const ROOM_TIME: Duration = Duration::from_secs(1);
-/// Interval after which a change of the alarm is proposed again.
-const RETRY: Duration = Duration::from_millis(200);
+/// A follower accepts at least this size of puts on a critical disk. If all disks are full, the last puts before
+/// the alarm must pass, because the deletes come after them.
+const LAST_PUTS_BYTES: u64 = 64 << 10;
+/// The excess of a failed snapshot fades to a third within this many measurements. Another program may have caused it.
+const EXCESS_MEASUREMENTS: u64 = 600;
+/// A rejected snapshot is no longer needed if it is not offered again within this time.
+const OFFER_TIME: Duration = Duration::from_secs(3);
 
 /// The size of a file system, and the part that this process may still use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,6 +53,10 @@ impl FileSystem {
     pub fn least_reserve(self) -> u64 {
         (self.total_bytes / 3).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES)
     }
+
+    fn critical_bytes(self) -> u64 {
+        CRITICAL_BYTES.min(self.least_reserve() / 2)
+    }
 }
 
 /// The file systems of the state store and of the WAL, which may be the same.
@@ -59,40 +71,51 @@ impl DiskSpace {
     /// The space before the first measurement.
     pub const UNLIMITED: Self = Self { state: FileSystem::UNLIMITED, wal: FileSystem::UNLIMITED };
 
-    /// The size at which a store of `stored_bytes` reaches the reserve, if new values do not compress.
-    /// `deletion_bytes` as in [`crate::machine::View::deletion_bytes`].
+    /// The size at which the store reaches its default quota, if new values do not compress.
     #[must_use]
-    pub fn quota_bytes(self, stored_bytes: u64, deletion_bytes: u64) -> u64 {
-        let [state, wal] = self.headrooms(deletion_bytes, 0);
+    pub fn quota_bytes(self, size: StateSize) -> u64 {
+        let above =
+            |kept_bytes| self.state.free_bytes.saturating_sub(self.state.least_reserve() + kept_bytes);
+        // Each new byte also makes a snapshot larger.
+        let repairable = size.snapshot_bytes.map_or(u64::MAX, |bytes| above(bytes) / 2);
         // The WAL does not grow with the store, so its disk only matters once it is full.
-        let room = if wal.is_low() { 0 } else { state.free_bytes.saturating_sub(state.reserve_bytes) };
-        stored_bytes.saturating_add(room)
+        let is_wal_low = self.wal.free_bytes < self.wal.least_reserve();
+        let room = if is_wal_low { 0 } else { above(size.deletion_bytes).min(repairable) };
+        size.stored_bytes.saturating_add(room)
     }
 
-    fn headrooms(self, deletion_bytes: u64, unwritten_bytes: u64) -> [Headroom; 2] {
-        [(self.state, deletion_bytes), (self.wal, 0)].map(|(disk, deletion_bytes)| Headroom {
+    /// The space that other files can take before the member is short of room.
+    #[must_use]
+    pub fn spare_bytes(self, size: StateSize) -> u64 {
+        self.state.free_bytes.saturating_sub(self.state.least_reserve() + size.repair_bytes())
+    }
+
+    /// The headroom of the fuller file system. `kept_bytes` is part of the reserve of the state store.
+    fn headroom(self, kept_bytes: u64, unwritten_bytes: u64) -> Headroom {
+        let [state, wal] = [(self.state, kept_bytes), (self.wal, 0)].map(|(disk, kept_bytes)| Headroom {
             free_bytes: disk.free_bytes.saturating_sub(unwritten_bytes),
-            reserve_bytes: disk.least_reserve() + deletion_bytes,
-        })
+            reserve_bytes: disk.least_reserve() + kept_bytes,
+        });
+        let room = |disk: Headroom| i128::from(disk.free_bytes) - i128::from(disk.reserve_bytes);
+        if room(wal) < room(state) { wal } else { state }
     }
 }
 
 /// The free space of one file system after the writes that are on their way, and its reserve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the text above explains the fields")]
-pub struct Headroom {
-    pub free_bytes: u64,
-    pub reserve_bytes: u64,
+struct Headroom {
+    free_bytes: u64,
+    reserve_bytes: u64,
 }
 
 impl Headroom {
-    pub(super) const fn is_low(self) -> bool {
-        self.free_bytes < self.reserve_bytes
+    /// The free space that ends a shortage. With the margin, the next few writes do not begin another.
+    fn ample_bytes(self) -> u64 {
+        self.reserve_bytes + self.reserve_bytes.min(RESERVE_BYTES) / 4
     }
 
-    /// The margin above the reserve keeps the next few writes from raising the alarm again.
-    fn has_room(self) -> bool {
-        self.free_bytes >= self.reserve_bytes + self.reserve_bytes.min(RESERVE_BYTES) / 4
+    fn is_short(self, was_short: bool) -> bool {
+        self.free_bytes < if was_short { self.ample_bytes() } else { self.reserve_bytes }
     }
 }
 
@@ -100,43 +123,48 @@ impl Headroom {
 #[derive(Debug)]
 pub(super) struct DiskGuard {
     space: DiskSpace,
-    /// Size of the state store, without compression.
-    pub stored_bytes: u64,
-    /// The part of the reserve that a delete of all keys needs.
-    pub deletion_bytes: u64,
+    pub size: StateSize,
+    has_default_quota: bool,
     /// Size of the entries that arrived before the newest measurement and after the one before it, and of
     /// those that arrived since.
     arrived: [u64; 2],
-    /// Since when all measurements have found room.
-    room_since: Option<Monotonic>,
-    /// The change of the alarm that is not applied yet, and when it was last proposed.
-    proposed: Option<(bool, Monotonic)>,
-}
-
-/// A change of this member's alarm that must be proposed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct DueChange {
-    pub active: bool,
-    pub is_retry: bool,
+    room: Room,
+    /// On a critical disk: the size of the puts that are still accepted.
+    last_puts_bytes: Option<u64>,
+    /// Whether the next entry of the current leader does not fit.
+    pub stays_behind: bool,
+    /// The snapshot that was admitted last, with its size.
+    admitted: Option<(SnapshotId, u64)>,
+    /// The free space that the last rejected snapshot needs, and the time of its offer.
+    rejected: Option<(u64, Monotonic)>,
+    /// The space that earlier snapshots needed beyond their announced size.
+    excess_bytes: u64,
 }
 
 impl DiskGuard {
-    pub const fn new() -> Self {
+    pub fn new(has_default_quota: bool) -> Self {
         Self {
             space: DiskSpace::UNLIMITED,
-            stored_bytes: 0,
-            deletion_bytes: 0,
+            size: StateSize::default(),
+            has_default_quota,
             arrived: [0; 2],
-            room_since: None,
-            proposed: None,
+            room: Room::Enough,
+            last_puts_bytes: None,
+            stays_behind: false,
+            admitted: None,
+            rejected: None,
+            excess_bytes: 0,
         }
     }
 
     pub fn measure(&mut self, now: Monotonic, space: DiskSpace) {
         self.space = space;
         self.arrived = [self.arrived[1], 0];
-        let has_room = self.headrooms(0).into_iter().all(Headroom::has_room);
-        self.room_since = has_room.then(|| self.room_since.unwrap_or(now));
+        self.excess_bytes -= self.excess_bytes.div_ceil(EXCESS_MEASUREMENTS);
+        self.rejected.take_if(|(_, offered)| now.since(*offered) >= OFFER_TIME);
+        if !self.is_critical() {
+            (self.last_puts_bytes, self.stays_behind) = (None, false);
+        }
     }
 
     /// Counts bytes that are on their way to the disk, so that a burst between two measurements is noticed.
@@ -144,27 +172,60 @@ impl DiskGuard {
         self.arrived[1] += bytes as u64;
     }
 
-    fn headrooms(&self, more_bytes: usize) -> [Headroom; 2] {
-        let arrived = self.arrived[0] + self.arrived[1] + more_bytes as u64;
-        self.space.headrooms(self.deletion_bytes, COPIES * arrived)
+    const fn unwritten_bytes(&self, more_bytes: usize) -> u64 {
+        COPIES * (self.arrived[0] + self.arrived[1] + more_bytes as u64)
     }
 
-    /// The headroom of the fuller file system, after a further entry of `more_bytes`.
-    pub fn headroom(&self, more_bytes: usize) -> Headroom {
-        let [state, wal] = self.headrooms(more_bytes);
-        let room = |disk: Headroom| i128::from(disk.free_bytes) - i128::from(disk.reserve_bytes);
-        if room(wal) < room(state) { wal } else { state }
+    /// Decides about the room after a further entry of `more_bytes`.
+    pub fn judge(&mut self, more_bytes: usize) -> Room {
+        let lacks = |kept_bytes, room| {
+            self.space.headroom(kept_bytes, self.unwritten_bytes(more_bytes)).is_short(self.room <= room)
+        };
+        self.room = if self.stays_behind {
+            Room::Full
+        } else if lacks(self.size.deletion_bytes, Room::Low) {
+            Room::Low
+        } else if self.has_default_quota && lacks(self.size.repair_bytes(), Room::AtQuota) {
+            Room::AtQuota
+        } else {
+            Room::Enough
+        };
+        self.room
+    }
+
+    /// The shortage at the last [`Self::judge`].
+    pub fn shortage(&self) -> Option<DiskShortage> {
+        let [plain, repair] =
+            [self.size.deletion_bytes, self.size.repair_bytes()].map(|kept| self.space.headroom(kept, 0));
+        let (kind, free_bytes, needed_bytes) = match (self.rejected, self.room) {
+            (Some((needed, _)), _) => (ShortageKind::SnapshotTooLarge, self.space.state.free_bytes, needed),
+            (_, Room::Full) => (ShortageKind::StaysBehind, plain.free_bytes, plain.ample_bytes()),
+            (_, Room::Low) => (ShortageKind::BelowReserve, plain.free_bytes, plain.ample_bytes()),
+            _ if repair.is_short(self.room == Room::AtQuota) => {
+                (ShortageKind::NoRoomForRepair, repair.free_bytes, repair.ample_bytes())
+            }
+            _ if plain.free_bytes / 2 < plain.reserve_bytes => {
+                (ShortageKind::NearReserve, plain.free_bytes, 2 * plain.reserve_bytes)
+            }
+            _ => return None,
+        };
+        Some(DiskShortage { kind, free_bytes, needed_bytes })
     }
 
     /// How much log may be kept for other members. `None` while the WAL need not be short.
     pub fn log_bytes(&self) -> Option<u64> {
-        let disk = self.headroom(0);
-        (disk.free_bytes / 2 < disk.reserve_bytes).then_some(disk.reserve_bytes / 4)
+        let repair = self.space.headroom(self.size.repair_bytes(), self.unwritten_bytes(0));
+        let reserve_bytes = self.space.headroom(self.size.deletion_bytes, 0).reserve_bytes;
+        (repair.free_bytes < repair.reserve_bytes + reserve_bytes).then_some(reserve_bytes / 4)
     }
 
     /// Whether the remaining space is needed for deletes and compactions alone.
-    pub fn is_critical(&self) -> bool {
-        self.headrooms(0).iter().any(|disk| disk.free_bytes < CRITICAL_BYTES.min(disk.reserve_bytes / 2))
+    fn is_critical(&self) -> bool {
+        [(self.space.state, self.size.deletion_bytes), (self.space.wal, 0)].iter().any(
+            |(disk, kept_bytes)| {
+                disk.free_bytes < disk.critical_bytes() + kept_bytes + self.unwritten_bytes(0)
+            },
+        )
     }
 
     /// Whether the next write of the state store may fail.
@@ -172,25 +233,59 @@ impl DiskGuard {
         self.space.state.free_bytes < EXHAUSTED_BYTES
     }
 
-    /// Decides about the alarm. `is_raised` is its applied state, and `more_bytes` the size of an entry that
-    /// a client wants to add.
-    pub fn take_due(&mut self, now: Monotonic, is_raised: bool, more_bytes: usize) -> Option<DueChange> {
-        self.proposed.take_if(|(active, _)| *active == is_raised);
-        let is_low = self.headroom(more_bytes).is_low();
-        self.room_since.take_if(|_| is_low);
-        let has_room = self.room_since.is_some_and(|since| now.since(since) >= ROOM_TIME);
-        let is_due = if is_raised { has_room } else { is_low };
-        if !is_due || self.proposed.is_some_and(|(_, at)| now.since(at) < RETRY) {
-            return None;
+    /// Whether the puts of an append fit. `bytes` returns their size.
+    ///
+    /// A member that stays behind receives uncommitted entries only if the quorum needs it. Deletes come after them,
+    /// so they may use the last space.
+    pub fn admits_puts(&mut self, is_committed: bool, bytes: impl FnOnce() -> usize) -> bool {
+        if !self.is_critical() {
+            return true;
         }
-        let active = !is_raised;
-        Some(DueChange { active, is_retry: self.proposed.replace((active, now)).is_some() })
+        let free_bytes = self.space.headroom(0, self.unwritten_bytes(0)).free_bytes.min(CRITICAL_BYTES);
+        let bytes = bytes() as u64;
+        if self.stays_behind && !is_committed && free_bytes > EXHAUSTED_BYTES + COPIES * bytes {
+            return true;
+        }
+        let left = self.last_puts_bytes.get_or_insert(LAST_PUTS_BYTES.max(free_bytes / 4 / COPIES));
+        let Some(rest) = left.checked_sub(bytes) else {
+            self.stays_behind = true;
+            return false;
+        };
+        *left = rest;
+        true
+    }
+
+    /// A snapshot may use half of the critical space, because it frees the space of the current state.
+    fn snapshot_room_bytes(&self) -> u64 {
+        self.space.state.free_bytes.saturating_sub(self.space.state.critical_bytes() / 2)
+    }
+
+    /// Whether a snapshot of this size fits next to the current state. Its offer is repeated during the transfer.
+    pub fn admits_snapshot(&mut self, now: Monotonic, id: SnapshotId, bytes: u64) -> bool {
+        let needed_bytes = bytes.saturating_add(self.excess_bytes);
+        let fits = self.admitted == Some((id, bytes)) || needed_bytes < self.snapshot_room_bytes();
+        if fits {
+            (self.admitted, self.rejected) = (Some((id, bytes)), None);
+        } else {
+            self.rejected = Some((needed_bytes.saturating_add(self.space.state.least_reserve()), now));
+        }
+        fits
+    }
+
+    /// Whether a snapshot can continue. If not, the next attempt waits for more room.
+    pub fn admits_chunk(&mut self) -> bool {
+        let fits = self.snapshot_room_bytes() > 0;
+        if let Some((_, bytes)) = self.admitted.take_if(|_| !fits) {
+            self.excess_bytes += (bytes / 4).max(self.space.state.critical_bytes());
+        }
+        fits
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::{Incarnation, MemberId};
 
     const MIB: u64 = 1 << 20;
     const LARGE: u64 = 100_000;
@@ -208,7 +303,7 @@ mod tests {
     }
 
     fn measured(space: DiskSpace) -> DiskGuard {
-        let mut guard = DiskGuard::new();
+        let mut guard = DiskGuard::new(true);
         guard.measure(at(0), space);
         guard
     }
@@ -216,13 +311,14 @@ mod tests {
     #[test]
     fn the_reserve_fits_the_disk_and_has_room_to_delete_all_keys() {
         let reserves = [(16, 0), (600, 0), (600, 100), (LARGE, 0), (LARGE, 1_600)]
-            .map(|(total, deletion)| shared(total, 0).headrooms(deletion * MIB, 0)[0].reserve_bytes / MIB);
+            .map(|(total, deletion)| shared(total, 0).headroom(deletion * MIB, 0).reserve_bytes / MIB);
         assert_eq!(reserves, [40, 200, 300, 256, 1_856]);
     }
 
     #[test]
     fn the_quota_is_the_store_and_the_space_above_the_reserve() {
-        let quota = |space: DiskSpace| space.quota_bytes(160 * MIB, 10 * MIB) / MIB;
+        let size = StateSize { stored_bytes: 160 * MIB, deletion_bytes: 10 * MIB, snapshot_bytes: None };
+        let quota = |space: DiskSpace| space.quota_bytes(size) / MIB;
         assert_eq!([quota(shared(600, 300)), quota(shared(600, 100))], [250, 160]);
         let apart = |free| DiskSpace { state: disk(LARGE, 1_266), wal: disk(600, free) };
         assert_eq!([quota(apart(200)), quota(apart(199))], [1_160, 160]);
@@ -231,10 +327,10 @@ mod tests {
     #[test]
     fn a_member_takes_one_step_after_the_other_as_its_disk_fills() {
         let steps = [400, 399, 199, 63, 3].map(|free| {
-            let guard = measured(shared(600, free));
+            let mut guard = measured(shared(600, free));
             [
                 guard.log_bytes().is_some(),
-                guard.headroom(0).is_low(),
+                guard.judge(0) == Room::Low,
                 guard.is_critical(),
                 guard.is_exhausted(),
             ]
@@ -246,43 +342,58 @@ mod tests {
     fn either_disk_can_be_low() {
         let (roomy, full) = (disk(LARGE, LARGE), disk(600, 199));
         for space in [DiskSpace { state: roomy, wal: full }, DiskSpace { state: full, wal: roomy }] {
-            assert_eq!(
-                measured(space).headroom(0),
-                Headroom { free_bytes: 199 * MIB, reserve_bytes: 200 * MIB }
-            );
+            assert_eq!(space.headroom(0, 0), Headroom { free_bytes: 199 * MIB, reserve_bytes: 200 * MIB });
         }
     }
 
     #[test]
     fn entries_count_until_the_second_measurement_after_them() {
-        let mut guard = measured(shared(600, 230));
-        guard.add(10 << 20);
-        assert!(!guard.headroom(0).is_low() && guard.headroom(1).is_low());
-        guard.measure(at(100), shared(600, 230));
-        assert!(guard.headroom(1).is_low());
-        guard.measure(at(200), shared(600, 230));
-        assert!(!guard.headroom(10 << 20).is_low());
-    }
-
-    #[test]
-    fn a_change_of_the_alarm_is_repeated_until_it_is_applied() {
-        let mut guard = measured(shared(600, 199));
-        let due = [(0, false), (100, false), (200, false), (400, true), (400, false)]
-            .map(|(time, is_raised)| guard.take_due(at(time), is_raised, 0));
-        let raise = |is_retry| Some(DueChange { active: true, is_retry });
-        assert_eq!(due, [raise(false), None, raise(true), None, raise(false)]);
-    }
-
-    #[test]
-    fn the_alarm_is_cleared_after_a_second_with_a_margin_of_room() {
-        let mut guard = DiskGuard::new();
-        let mut due = |time, free| {
-            guard.measure(at(time), shared(600, free));
-            guard.take_due(at(time), true, 0)
+        let room = |measurements, more_bytes| {
+            let mut guard = measured(shared(600, 230));
+            guard.add(10 << 20);
+            (0..measurements).for_each(|_| guard.measure(at(0), shared(600, 230)));
+            guard.judge(more_bytes)
         };
-        for (time, free) in [(0, 249), (5_000, 249), (6_000, 250), (6_500, 249), (7_000, 250), (7_999, 250)] {
-            assert_eq!(due(time, free), None, "at {time} ms");
-        }
-        assert_eq!(due(8_000, 250), Some(DueChange { active: false, is_retry: false }));
+        assert_eq!([room(0, 0), room(2, 10 << 20)], [Room::Enough; 2]);
+        assert_eq!([room(0, 1), room(1, 1)], [Room::Low; 2]);
+    }
+
+    #[test]
+    fn the_default_quota_leaves_room_for_a_snapshot() {
+        let size = |mebibytes| StateSize {
+            stored_bytes: mebibytes * MIB,
+            deletion_bytes: 0,
+            snapshot_bytes: Some(mebibytes * MIB),
+        };
+        assert_eq!(shared(600, 550).quota_bytes(size(50)), 200 * MIB);
+        let judge = |has_default_quota, stored| {
+            let mut guard =
+                DiskGuard { size: size(stored), has_default_quota, ..measured(shared(600, 600 - stored)) };
+            (guard.judge(0), guard.shortage().map(|shortage| shortage.kind))
+        };
+        assert_eq!(judge(true, 200), (Room::Enough, None));
+        assert_eq!(judge(true, 201), (Room::AtQuota, Some(ShortageKind::NoRoomForRepair)));
+        assert_eq!(judge(false, 201), (Room::Enough, Some(ShortageKind::NoRoomForRepair)));
+    }
+
+    #[test]
+    fn a_snapshot_that_has_filled_the_disk_waits_for_more_room() {
+        let id = SnapshotId { sender: MemberId(2), incarnation: Incarnation(1), number: 1 };
+        let mut guard = DiskGuard::new(true);
+        let mut admits = |free| {
+            guard.measure(at(0), shared(600, free));
+            guard.admits_snapshot(at(0), id, 100 * MIB) && guard.admits_chunk()
+        };
+        assert_eq!([132, 140, 33].map(&mut admits), [false, true, true]);
+        assert_eq!([32, 140, 200].map(&mut admits), [false, false, true]);
+        assert!(!admits(32) && (0..2_000).any(|_| admits(140)), "the excess never fades");
+    }
+
+    #[test]
+    fn a_member_that_stays_behind_still_helps_a_quorum() {
+        let mut guard = measured(shared(600, 30));
+        let admits =
+            |(is_committed, mebibytes): (bool, usize)| guard.admits_puts(is_committed, || mebibytes << 20);
+        assert_eq!([(false, 4), (true, 4), (false, 4), (false, 9)].map(admits), [false, false, true, false]);
     }
 }

@@ -101,8 +101,13 @@ impl Display for MemberEvent {
             Self::QuotaExceeded { stored_bytes, quota_bytes } => {
                 write!(f, "quota exceeded: {stored_bytes} of {quota_bytes} bytes")
             }
-            Self::DiskAlarm { active: true, .. } => write!(f, "the disk is nearly full"),
-            Self::DiskAlarm { active: false, .. } => write!(f, "the disk has room again"),
+            Self::DiskAlarm { active: true, .. } => write!(f, "no quorum has room"),
+            Self::DiskAlarm { active: false, .. } => write!(f, "a quorum has room again"),
+            Self::DiskShortage(Some(shortage)) => {
+                write!(f, "the disk is nearly full: the member {}", shortage.kind)
+            }
+            Self::DiskShortage(None) => write!(f, "the disk has room again"),
+            Self::GivingUp(trouble) => write!(f, "giving up the lead: {trouble}"),
             Self::DiskExhausted(is_exhausted) => write!(f, "disk exhausted: {is_exhausted}"),
             Self::FeatureLevelReached(level) => write!(f, "feature level {level} reached"),
         }
@@ -131,6 +136,8 @@ impl Display for ToStateHalf {
             Self::Install { last, .. } => write!(f, "install through {last}"),
             Self::NotInstalled => write!(f, "not installed"),
             Self::SyncThrough(index) => write!(f, "sync through {index}"),
+            Self::SaveSpace(saves) => write!(f, "save space: {saves}"),
+            Self::DropUnfinished => write!(f, "drop an unfinished snapshot"),
             Self::HoldRows(holds) => write!(f, "hold rows: {holds}"),
             Self::Digest { from, message } => write!(f, "from n{from}: {message}"),
         }
@@ -144,7 +151,7 @@ impl Display for ToLogHalf {
                 write!(
                     f,
                     "applied {index}{}",
-                    if alarms.own_quota || alarms.own_disk { " NOSPACE" } else { "" }
+                    if alarms.own_quota || alarms.disk.is_some() { " NOSPACE" } else { "" }
                 )
             }
             Self::Leases(changes) => {

@@ -2,17 +2,18 @@
 //! loses nothing.
 
 use super::agreement::DigestEvent;
-use super::disk::{DiskSpace, Headroom};
+use super::disk::DiskSpace;
 use super::request::{MemberReply, Request};
 use super::snapshot::{ChunkRead, ReadChunk, SnapshotEvent};
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::RequestError;
 use crate::consensus::{
-    Configuration, DigestMessage, Envelope, Installable, MemberHistory, Role, SnapshotMessage,
+    Configuration, DigestMessage, DiskShortage, Envelope, Installable, MemberHistory, Role, SnapshotMessage,
+    Trouble,
 };
 use crate::kv::lease::LeaseChange;
 use crate::kv::mvcc::Cleaning;
-use crate::machine::View;
+use crate::machine::{StateSize, View};
 use crate::storage::{StateReader, WriteBatch};
 use crate::types::timeline::Timeline;
 use crate::types::{
@@ -107,14 +108,18 @@ pub enum MemberEvent {
     HandingOver { to: MemberId },
     /// This leader transfers its leadership to a member with a higher priority.
     Yielding { to: MemberId },
+    /// This leader transfers its leadership or steps down, because it cannot do its work.
+    GivingUp(Trouble),
     /// A segment of the log is corrupt. It is removed once the state is synced beyond it.
     LogDamaged(SegmentId),
     /// This leader compacts up to that revision, according to its retention settings.
     Compacting(Revision),
     /// A request was rejected because of the quota, and the NOSPACE alarm is being raised.
     QuotaExceeded { stored_bytes: u64, quota_bytes: u64 },
-    /// This member raises the NOSPACE alarm because its disk is nearly full, or clears that alarm.
-    DiskAlarm { active: bool, headroom: Headroom },
+    /// This leader raises the NOSPACE alarm for that member because no quorum has room, or clears that alarm.
+    DiskAlarm { active: bool, member: MemberId },
+    /// The disk of this member has reached its reserve, or the consequence has changed. `None`: it has room again.
+    DiskShortage(Option<DiskShortage>),
     /// Whether the disk is so full that this member keeps new rows in memory.
     DiskExhausted(bool),
     /// The cluster uses this feature level from now on.
@@ -215,10 +220,7 @@ pub enum ToLogHalf {
         revision: Revision,
         /// The compact revision.
         compacted: Revision,
-        /// The size that counts against the quota, see [`View::size_bytes`].
-        stored_bytes: u64,
-        /// See [`View::deletion_bytes`].
-        deletion_bytes: u64,
+        size: StateSize,
         alarms: SpaceAlarms,
     },
     /// Changes of leases since the last such message, in order. Comes before the `Applied` that covers them.
@@ -251,8 +253,8 @@ pub enum ToLogHalf {
 pub struct SpaceAlarms {
     /// This member has [`crate::command::AlarmKind::NoSpace`].
     pub own_quota: bool,
-    /// This member has [`crate::command::AlarmKind::DiskFull`].
-    pub own_disk: bool,
-    /// Any member has [`crate::command::AlarmKind::DiskFull`].
-    pub any_disk: bool,
+    /// Any member has that alarm.
+    pub any_quota: bool,
+    /// A member with [`crate::command::AlarmKind::DiskFull`].
+    pub disk: Option<MemberId>,
 }

@@ -12,6 +12,7 @@ use self::leases::Leases;
 use super::MemberSettings;
 use super::auto_compaction::AutoCompaction;
 use super::disk::DiskGuard;
+use super::disk_alarm::DiskAlarm;
 use super::io::{LogEffect, LogInput, MemberEvent, SpaceAlarms, ToStateHalf, WalDone};
 use super::next_deadline::NextDeadline;
 use super::reads::Reads;
@@ -19,7 +20,7 @@ use super::request::{Body, MemberReply, Request};
 use super::v2_expiry::V2Expiry;
 use crate::command::limit::Limit;
 use crate::command::{Command, Prepared, RequestError, encode_command};
-use crate::consensus::{self, Configuration, Consensus, Envelope, RaftStatus, Role};
+use crate::consensus::{self, Configuration, Consensus, DiskShortage, Envelope, RaftStatus, Role};
 use crate::consensus::{ConsensusEffect, ConsensusInput, MemberHistory, Proposal, Reconfiguration, Waiter};
 use crate::kv::lease::Lease;
 use crate::types::timeline::Timeline;
@@ -72,8 +73,9 @@ pub struct LogHalf {
     compacted: Revision,
     alarms: SpaceAlarms,
     disk: DiskGuard,
-    /// From when on this member, as a follower, raises the alarm for its disk. See [`disk::SNAPSHOT_TIME`].
-    may_raise_at: Monotonic,
+    disk_alarm: DiskAlarm,
+    /// As of the last measurement.
+    shortage: Option<DiskShortage>,
     /// The request that raises the NOSPACE alarm, if one is pending.
     raising: Option<RequestId>,
     upgrade: Upgrade,
@@ -109,6 +111,7 @@ impl LogHalf {
         Self {
             leases: Leases::new(settings.leases, leases),
             auto_compaction: AutoCompaction::new(settings.retention, now.monotonic),
+            disk: DiskGuard::new(settings.quota_bytes.is_none()),
             settings,
             member,
             incarnation,
@@ -129,8 +132,8 @@ impl LogHalf {
             revision: Revision::default(),
             compacted: Revision::default(),
             alarms: SpaceAlarms::default(),
-            disk: DiskGuard::new(),
-            may_raise_at: Monotonic::NEVER,
+            disk_alarm: DiskAlarm::default(),
+            shortage: None,
             raising: None,
             upgrade: Upgrade::default(),
             is_stopping: false,
@@ -154,7 +157,12 @@ impl LogHalf {
     /// Term, leader, positions in the log and counts, after the last input.
     #[must_use]
     pub fn status(&self) -> RaftStatus {
-        RaftStatus { applied: self.applied, leases: self.leases.counts(), ..self.consensus.status() }
+        RaftStatus {
+            applied: self.applied,
+            leases: self.leases.counts(),
+            shortage: self.shortage,
+            ..self.consensus.status()
+        }
     }
 
     /// The consensus actor, for observers.
@@ -286,6 +294,12 @@ impl LogHalf {
         }
         let waiter = Waiter { local_id: Some(local_id), deadline, timeline };
         match body {
+            // The answer would need entries that this member does not get.
+            Body::Propose(_) | Body::Reconfigure(_) | Body::Read
+                if self.shortage.is_some_and(DiskShortage::stops_member) =>
+            {
+                out.push(LogEffect::Reply(local_id, Err(RequestError::NoLeader), timeline));
+            }
             Body::Propose(prepared) => match self.check_quota(now, &prepared, out) {
                 Ok(()) => {
                     self.disk.add(prepared.command.len());
@@ -337,7 +351,7 @@ impl LogHalf {
         }
         self.check_disk(now, prepared.command.len(), out)?;
         let Some(quota_bytes) = self.settings.quota_bytes else { return Ok(()) };
-        let fits = self.disk.stored_bytes.saturating_add(prepared.growth_bytes) <= quota_bytes;
+        let fits = self.disk.size.stored_bytes.saturating_add(prepared.growth_bytes) <= quota_bytes;
         if fits {
             return Ok(());
         }
@@ -368,8 +382,7 @@ impl LogHalf {
         RequestId { member: self.member, incarnation: self.incarnation, sequence: self.take_sequence() }
     }
 
-    /// Asks for a read index. Each attempt has a new id, because the answer to an earlier attempt could be
-    /// too old.
+    /// Asks for a read index. Each attempt has a new id, so that no read gets the answer to an earlier read.
     fn ask(&mut self, now: Now, local_id: LocalRequestId, out: &mut Vec<LogEffect>) {
         let sequence = self.take_sequence();
         let call = self.reads.ask(local_id, sequence, now.monotonic + self.settings.limits.read_retry);
@@ -440,7 +453,7 @@ impl LogHalf {
         if !self.is_open {
             return;
         }
-        if self.admit_to_disk(now, &envelope) {
+        if let Some(envelope) = self.admit_to_disk(now, envelope, out) {
             self.step_consensus(now, ConsensusInput::Receive(envelope), out);
         }
     }
@@ -534,6 +547,7 @@ impl LogHalf {
                 self.on_role_changed(now, term, role, leader, out)
             }
             ConsensusEffect::Yielding { to } => out.push(LogEffect::Event(MemberEvent::Yielding { to })),
+            ConsensusEffect::GivingUp(trouble) => out.push(LogEffect::Event(MemberEvent::GivingUp(trouble))),
             ConsensusEffect::LogDamaged { segment, through } => {
                 out.push(LogEffect::Event(MemberEvent::LogDamaged(segment)));
                 out.push(LogEffect::State(ToStateHalf::SyncThrough(through)));
@@ -590,8 +604,8 @@ impl LogHalf {
     ) {
         self.on_role_for_leases(now, (role == Role::Leader).then_some(term));
         out.push(LogEffect::Event(MemberEvent::RoleChanged { term, role, leader }));
+        (self.disk_alarm, self.disk.stays_behind) = (DiskAlarm::default(), false);
         let Some(leader) = leader else { return };
-        self.may_raise_at = self.may_raise_at.min(now.monotonic + disk::SNAPSHOT_TIME);
         let own = self.member;
         self.transfers.retain(|transfer| {
             let done = transfer.target.map_or(leader != own, |target| target == leader);

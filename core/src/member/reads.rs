@@ -1,5 +1,5 @@
 //! Clients' linearizable reads: each is retried until the leader confirms its index. Every attempt has a new
-//! id.
+//! id. All attempts begin after the read has arrived, so the first answer to any of them confirms it.
 
 use super::next_deadline::NextDeadline;
 use crate::kv::lease::LeaseCall;
@@ -14,6 +14,8 @@ struct Read {
     require_leader: bool,
     /// The sequence of the current attempt.
     asked: Option<u64>,
+    /// Earlier attempts, which a distant leader may still answer. The deadline bounds their number.
+    earlier: Vec<u64>,
     /// When to start the next attempt.
     again: Monotonic,
     pause: Duration,
@@ -22,11 +24,17 @@ struct Read {
     timeline: Timeline,
 }
 
+impl Read {
+    fn attempts(&self) -> impl Iterator<Item = u64> {
+        self.earlier.iter().copied().chain(self.asked)
+    }
+}
+
 /// Reads and lease calls that wait for a leader's answer.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     waiting: BTreeMap<LocalRequestId, Read>,
-    /// Current attempts. Invariant: each is the `asked` of a waiting read.
+    /// Invariant: each is an attempt of a waiting read.
     asked: BTreeMap<u64, LocalRequestId>,
     due: NextDeadline,
 }
@@ -59,8 +67,16 @@ impl Reads {
         call: Option<LeaseCall>,
         timeline: Timeline,
     ) {
-        let read =
-            Read { deadline, require_leader, asked: None, again: Monotonic::NEVER, pause, call, timeline };
+        let read = Read {
+            deadline,
+            require_leader,
+            asked: None,
+            earlier: Vec::new(),
+            again: Monotonic::NEVER,
+            pause,
+            call,
+            timeline,
+        };
         let previous = self.waiting.insert(local_id, read);
         assert!(previous.is_none(), "request {local_id} arrived twice");
         self.due.note(deadline);
@@ -75,7 +91,7 @@ impl Reads {
         again: Monotonic,
     ) -> Option<LeaseCall> {
         let read = self.waiting.get_mut(&local_id)?;
-        test_assert!(read.asked.is_none(), "a read has one attempt at a time");
+        test_assert!(read.asked.is_none(), "a read has one current attempt");
         read.asked = Some(sequence);
         read.again = again;
         self.asked.insert(sequence, local_id);
@@ -91,13 +107,16 @@ impl Reads {
     ) -> Option<(LocalRequestId, Monotonic, Timeline)> {
         let local_id = self.asked.remove(&sequence)?;
         let read = self.waiting.remove(&local_id)?;
+        read.attempts().filter(|other| *other != sequence).for_each(|other| self.forget(other));
         Some((local_id, read.deadline, read.timeline.decided(now.monotonic)))
     }
 
     /// The attempt failed. The next one starts after a pause that doubles up to `pause_max`.
     pub(super) fn reject(&mut self, now: Now, sequence: u64, pause_max: Duration) {
         let Some(local_id) = self.asked.remove(&sequence) else { return };
-        let Some(read) = self.waiting.get_mut(&local_id) else { return };
+        let Some(read) = self.waiting.get_mut(&local_id).filter(|read| read.asked == Some(sequence)) else {
+            return;
+        };
         read.asked = None;
         read.again = now.monotonic + read.pause;
         read.pause = (read.pause * 2).min(pause_max);
@@ -106,8 +125,8 @@ impl Reads {
 
     /// The client no longer waits.
     pub(super) fn cancel(&mut self, local_id: LocalRequestId) {
-        if let Some(sequence) = self.waiting.remove(&local_id).and_then(|read| read.asked) {
-            self.forget(sequence);
+        if let Some(read) = self.waiting.remove(&local_id) {
+            read.attempts().for_each(|sequence| self.forget(sequence));
         }
     }
 
@@ -115,20 +134,18 @@ impl Reads {
         self.asked.remove(&sequence);
     }
 
-    /// Removes reads whose deadline has passed, and ends the attempts of those to be retried.
+    /// Removes reads whose deadline has passed, and lists them with the reads that need another attempt.
     pub(super) fn overdue(&mut self, now: Now) -> Vec<(LocalRequestId, Timeline, Overdue)> {
         let now = now.monotonic;
         if !self.due.take(now, self.waiting.len()) {
             return Vec::new();
         }
         let mut overdue = Vec::new();
-        let mut ended = Vec::new();
         for (local_id, read) in &mut self.waiting {
             if read.deadline <= now {
-                ended.extend(read.asked.take());
                 overdue.push((*local_id, read.timeline, Overdue::TimedOut));
             } else if read.again <= now {
-                ended.extend(read.asked.take());
+                read.earlier.extend(read.asked.take());
                 read.again = Monotonic::NEVER;
                 let again = Overdue::Again { require_leader: read.require_leader };
                 overdue.push((*local_id, read.timeline, again));
@@ -137,12 +154,9 @@ impl Reads {
                 self.due.note(read.deadline.min(read.again));
             }
         }
-        for sequence in ended {
-            self.forget(sequence);
-        }
         for (local_id, _, what) in &overdue {
             if matches!(what, Overdue::TimedOut) {
-                self.waiting.remove(local_id);
+                self.cancel(*local_id);
             }
         }
         overdue
@@ -161,10 +175,9 @@ impl Reads {
 
     pub(super) fn check_invariants(&self) {
         assert!(
-            self.asked.len() <= self.waiting.len(),
-            "{} attempts of {} reads",
-            self.asked.len(),
-            self.waiting.len()
+            self.asked.is_empty() || !self.waiting.is_empty(),
+            "{} attempts without a read",
+            self.asked.len()
         );
     }
 }

@@ -17,7 +17,7 @@ use super::snapshot::{Incoming, Outgoing};
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{Alarm, AlarmKind, RequestError};
 use crate::consensus::Entry;
-use crate::machine::{CompactionCounts, Machine, MachineEffect, MachineInput, View};
+use crate::machine::{CompactionCounts, Machine, MachineEffect, MachineInput, StateSize, View};
 use crate::storage::{StateReader, WriteBatch};
 use crate::types::timeline::Timeline;
 use crate::types::{
@@ -361,6 +361,7 @@ impl<R: StateReader> StateHalf<R> {
                 self.install_when_durable(now.monotonic, out);
             }
             ToStateHalf::SyncThrough(index) => self.sync.wanted = self.sync.wanted.max(index),
+            ToStateHalf::SaveSpace(saves) => self.machine.save_space(saves),
             ToStateHalf::HoldRows(holds) => self.is_disk_exhausted = holds,
             ToStateHalf::Digest { from, message } => self.on_digest(now.monotonic, from, message, out),
             message => self.on_snapshot_message(now, message, out),
@@ -555,11 +556,14 @@ impl<R: StateReader> StateHalf<R> {
     /// The applied and published index, and the NOSPACE alarms.
     fn reached(&self) -> (LogIndex, SpaceAlarms) {
         let view = self.machine.view();
-        let is_own = |kind| view.alarms().contains(&Alarm { member: self.machine.member(), kind });
+        let raised_for =
+            |kind| view.alarms().iter().find(|alarm| alarm.kind == kind).map(|alarm| alarm.member);
         let alarms = SpaceAlarms {
-            own_quota: is_own(AlarmKind::NoSpace),
-            own_disk: is_own(AlarmKind::DiskFull),
-            any_disk: view.alarms().iter().any(|alarm| alarm.kind == AlarmKind::DiskFull),
+            own_quota: view
+                .alarms()
+                .contains(&Alarm { member: self.machine.member(), kind: AlarmKind::NoSpace }),
+            any_quota: raised_for(AlarmKind::NoSpace).is_some(),
+            disk: raised_for(AlarmKind::DiskFull),
         };
         (view.applied().index, alarms)
     }
@@ -575,8 +579,7 @@ impl<R: StateReader> StateHalf<R> {
             index,
             revision: view.revision(),
             compacted: view.compact_revision(),
-            stored_bytes: self.machine.size_bytes(),
-            deletion_bytes: view.deletion_bytes(),
+            size: StateSize { stored_bytes: self.machine.size_bytes(), ..view.state_size() },
             alarms,
         }));
     }
@@ -587,7 +590,7 @@ impl<R: StateReader> StateHalf<R> {
         let due = &mut self.due;
         self.pending_replies.retain(|_, PendingReply { local_id, deadline, timeline, .. }| {
             let over = due.is_over(*deadline, now);
-            let error = Err(RequestError::OutcomeUnknown);
+            let error = Err(RequestError::OutcomeUnknown { leader_failed: false });
             out.extend(over.then(|| StateEffect::Reply(*local_id, error, *timeline)));
             !over
         });

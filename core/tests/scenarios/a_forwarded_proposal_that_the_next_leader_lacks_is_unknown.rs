@@ -15,7 +15,9 @@ fn a_forwarded_proposal_that_the_next_leader_lacks_is_unknown() {
     world.clear();
     world.elect(3);
     assert!(
-        world.effects.contains(&(2, ConsensusEffect::Reject(request, None, RequestError::outcome_unknown())))
+        world
+            .effects
+            .contains(&(2, ConsensusEffect::Reject(request, None, RequestError::outcome_unknown(true))))
     );
     assert_eq!(world.occurrences(request), 0);
     insta::assert_snapshot!(world.trace(), @r"
@@ -52,6 +54,6 @@ fn a_forwarded_proposal_that_the_next_leader_lacks_is_unknown() {
             committed [3/5]
     282ms n3 → n2 Append@3 after=3/5 [] commit=5 round=0
             committed [3/5]
-            refuse 2:1:1: OutcomeUnknown
+            refuse 2:1:1: OutcomeUnknown { leader_failed: true }
     ");
 }

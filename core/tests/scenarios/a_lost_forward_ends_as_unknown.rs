@@ -14,7 +14,7 @@ fn a_lost_forward_ends_as_unknown() {
     world.settle();
     world.heal();
     world.run(4 * ELECTION_TIMEOUT);
-    let rejected = (2, ConsensusEffect::Reject(request, None, RequestError::outcome_unknown()));
+    let rejected = (2, ConsensusEffect::Reject(request, None, RequestError::outcome_unknown(false)));
     assert!(!world.effects.contains(&rejected));
     assert_eq!(world.consensus(2).status().proposals_pending, 1);
     world.run(2 * ELECTION_TIMEOUT);

@@ -82,7 +82,7 @@ fn a_write_that_a_snapshot_may_contain_is_not_repeated() {
     world.crash(1);
     world.elect(3);
     assert_eq!(committed(&world), [request]);
-    assert_eq!(responses(&world), [Err(RequestError::outcome_unknown())]);
+    assert_eq!(responses(&world), [Err(RequestError::outcome_unknown(true))]);
 }
 
 #[test]

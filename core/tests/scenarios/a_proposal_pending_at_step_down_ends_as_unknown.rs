@@ -17,7 +17,9 @@ fn a_proposal_pending_at_step_down_ends_as_unknown() {
     world.wake(2);
     world.settle();
     assert!(
-        world.effects.contains(&(1, ConsensusEffect::Reject(request, None, RequestError::outcome_unknown())))
+        world
+            .effects
+            .contains(&(1, ConsensusEffect::Reject(request, None, RequestError::outcome_unknown(true))))
     );
     assert_eq!(world.occurrences(request), 0);
     insta::assert_snapshot!(world.trace(), @r"
@@ -45,7 +47,7 @@ fn a_proposal_pending_at_step_down_ends_as_unknown() {
     296ms n2 → n1 Append@3 after=2/4 [3/5] commit=5 round=0
             write 6
             committed [3/5]
-            refuse 1:1:1: OutcomeUnknown
+            refuse 1:1:1: OutcomeUnknown { leader_failed: true }
     299ms n1 durable 6
             n1 → n2 Appended@3 matched=5 round=0
     300ms n1 → n2 Appended@3 matched=5 round=0

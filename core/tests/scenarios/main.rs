@@ -14,6 +14,7 @@ mod a_forward_of_an_old_term_is_rejected;
 mod a_forwarded_change_outlives_the_leader_it_removes;
 mod a_forwarded_proposal_that_the_next_leader_lacks_is_unknown;
 mod a_full_log_still_follows_its_leader;
+mod a_leader_in_trouble_gives_up_the_lead;
 mod a_leader_of_an_old_term_learns_the_new_term;
 mod a_leader_with_a_failed_disk_transfers_leadership;
 mod a_leader_with_a_stalled_disk_transfers_leadership;

@@ -103,7 +103,9 @@ fn run(seed: u64, tally: &mut Tally) {
     run_without_faults(&mut world, count, seed);
     for (id, effect) in &world.effects {
         match effect {
-            ConsensusEffect::Reject(request, _, error) if *error != RequestError::outcome_unknown() => {
+            ConsensusEffect::Reject(request, _, error)
+                if !matches!(error, RequestError::OutcomeUnknown { .. }) =>
+            {
                 assert_eq!(
                     world.occurrences(*request),
                     0,

@@ -28,7 +28,8 @@ fn the_leadership_moves_to_the_highest_priority() {
 
 #[test]
 fn an_unhealthy_member_does_not_get_the_leadership() {
-    let troubles: [fn(&mut World); 3] = [
+    let troubles: [fn(&mut World); 4] = [
+        |world| world.cut(3, 2),
         |world| world.isolate(3),
         |world| world.stall_disk(3),
         |world| world.step(3, ConsensusInput::AskForState { first: LogIndex(1) }),

@@ -24,7 +24,9 @@ fn truncating_a_configuration_restores_the_previous_one() {
     assert_eq!(members(&world, 1), [1, 2, 3].map(MemberId));
     assert_eq!(world.occurrences(lost), 0);
     assert!(
-        world.effects.contains(&(1, ConsensusEffect::Reject(lost, None, RequestError::outcome_unknown())))
+        world
+            .effects
+            .contains(&(1, ConsensusEffect::Reject(lost, None, RequestError::outcome_unknown(true))))
     );
     insta::assert_snapshot!(world.trace(), @r"
     165ms n1 add n4 [1:1:1]
@@ -90,7 +92,7 @@ fn truncating_a_configuration_restores_the_previous_one() {
     396ms n2 → n1 Append@3 after=2/4 [3/5] commit=5 round=0
             write 6
             committed [3/5]
-            refuse 1:1:1: OutcomeUnknown
+            refuse 1:1:1: OutcomeUnknown { leader_failed: true }
     399ms n1 durable 6
             n1 → n2 Appended@3 matched=5 round=0
     400ms n1 → n2 Appended@3 matched=5 round=0

@@ -679,6 +679,7 @@ impl World {
             | ConsensusEffect::RoleChanged { .. }
             | ConsensusEffect::Lease { .. }
             | ConsensusEffect::Yielding { .. }
+            | ConsensusEffect::GivingUp(_)
             | ConsensusEffect::LogDamaged { .. }
             | ConsensusEffect::InvalidMessage { .. } => {}
         }

@@ -2,13 +2,11 @@
 
 use crate::member::{Member, errors, forwards, put};
 use quorate_core::command::{Command, DeleteRange, Put, RequestError, encode_command};
-use quorate_core::consensus::{Chunk, Entry, Message, Payload, RaftMessage, SnapshotMessage};
+use quorate_core::consensus::{Entry, Envelope, Message, Payload, RaftMessage, Room};
 use quorate_core::member::{
     DiskSpace, FileSystem, LogEffect, LogInput, MemberSettings, SpaceAlarms, ToLogHalf, ToStateHalf,
 };
-use quorate_core::types::{
-    Incarnation, KeyRange, LogId, LogIndex, MemberId, RequestId, Revision, SnapshotId, Term,
-};
+use quorate_core::types::{Incarnation, KeyRange, LogId, LogIndex, MemberId, RequestId, Revision, Term};
 use std::time::Duration;
 
 /// Lets seconds pass with this free space on a disk of 600 MiB with a reserve of 200 MiB.
@@ -28,8 +26,7 @@ fn apply(member: &mut Member, alarms: SpaceAlarms) {
         index,
         revision,
         compacted,
-        stored_bytes: 0,
-        deletion_bytes: 0,
+        size: Default::default(),
         alarms,
     }));
 }
@@ -40,36 +37,31 @@ fn rejects_puts(member: &mut Member) -> bool {
 }
 
 #[test]
-fn a_follower_raises_and_clears_the_alarm_without_a_request() {
+fn a_follower_reports_its_low_disk_and_still_forwards_puts() {
     let mut member = Member::following(MemberSettings::default());
-    assert_eq!(forwards(&live(&mut member, 3, 201)), 0);
-    assert_eq!(forwards(&live(&mut member, 1, 199)), 1);
-    assert!(rejects_puts(&mut member), "before the alarm is applied");
-    apply(&mut member, SpaceAlarms { own_disk: true, any_disk: true, own_quota: false });
-    assert_eq!(forwards(&live(&mut member, 2, 240)), 0);
-    assert_eq!(forwards(&live(&mut member, 2, 260)), 1);
+    for (free_mebibytes, room) in [(201, None), (199, Some(Room::Low)), (240, Some(Room::Low)), (260, None)] {
+        assert_eq!(forwards(&live(&mut member, 1, free_mebibytes)), 0, "a follower proposes no alarm");
+        let reported = live(&mut member, 1, free_mebibytes).into_iter().find_map(|effect| match effect {
+            LogEffect::Send(Envelope { message: Message::Raft(RaftMessage::Fitness(of)), .. }) => {
+                Some(of.room)
+            }
+            _ => None,
+        });
+        assert_eq!(reported.filter(|room| *room != Room::Enough), room, "with {free_mebibytes} MiB");
+        assert!(!rejects_puts(&mut member));
+    }
 }
 
 #[test]
-fn the_full_disk_of_another_member_keeps_puts_out_of_the_log() {
+fn the_disk_alarm_keeps_puts_out_of_the_log() {
     let mut member = Member::following(MemberSettings::default());
-    apply(&mut member, SpaceAlarms { any_disk: true, ..SpaceAlarms::default() });
-    assert_eq!(forwards(&live(&mut member, 3, 500)), 0, "only its owner clears the alarm");
+    apply(&mut member, SpaceAlarms { disk: Some(MemberId(3)), ..SpaceAlarms::default() });
+    assert_eq!(forwards(&live(&mut member, 3, 500)), 0, "only the leader clears the alarm");
     assert!(rejects_puts(&mut member));
 }
 
 #[test]
-fn a_follower_raises_no_alarm_while_it_receives_a_snapshot() {
-    let mut member = Member::following(MemberSettings::default());
-    live(&mut member, 3, 500);
-    let snapshot = SnapshotId { sender: MemberId(2), incarnation: Incarnation(1), number: 1 };
-    let chunk = Chunk { body: "rows".into(), checksum: 0 };
-    member.receive(Message::Snapshot(SnapshotMessage::Chunk { snapshot, run: 1, chunk }));
-    assert_eq!([(); 2].map(|()| forwards(&live(&mut member, 1, 100))), [0, 1]);
-}
-
-#[test]
-fn a_nearly_full_follower_drops_large_puts_but_no_deletes() {
+fn a_full_follower_drops_large_puts_but_no_deletes() {
     let large = || vec![1; 100 << 10].into();
     let put = Command::Put(Put { key: large(), ..Put::default() });
     let range = KeyRange { key: large(), end: "".into() };
@@ -90,7 +82,7 @@ fn a_nearly_full_follower_drops_large_puts_but_no_deletes() {
         }));
         member.half.consensus().last() == id
     };
-    assert_eq!([appends(&put, 65), appends(&put, 63), appends(&delete, 63)], [true, false, true]);
+    assert_eq!([appends(&put, 63), appends(&put, 1), appends(&delete, 1)], [true, false, true]);
 }
 
 #[test]

@@ -281,8 +281,11 @@ fn requests_pending_at_a_state_switch_get_one_reply() {
         answered,
         [(1, true), (2, false), (3, false), (11, true), (12, true), (100, true), (101, true)]
     );
-    let unknown =
-        receiver.answers.iter().filter(|(_, answer)| *answer == Err(RequestError::outcome_unknown())).count();
+    let unknown = receiver
+        .answers
+        .iter()
+        .filter(|(_, answer)| *answer == Err(RequestError::outcome_unknown(false)))
+        .count();
     assert_eq!(unknown, 2);
     assert_eq!(receiver.half.view().revision(), Revision(13));
     exchange(&mut sender, &mut receiver, |_| false);

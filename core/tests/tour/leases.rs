@@ -81,8 +81,7 @@ fn applied(member: &mut Member, changes: Vec<LeaseChange>, index: u64) {
         index: LogIndex(index),
         revision: Revision(0),
         compacted: Revision(0),
-        stored_bytes: 0,
-        deletion_bytes: 0,
+        size: Default::default(),
         alarms: quorate_core::member::SpaceAlarms::default(),
     }));
 }
@@ -124,9 +123,9 @@ fn a_follower_forwards_keepalives_and_retries_with_a_new_id() {
     assert_eq!([first.len(), second.len()], [1, 1]);
     assert_ne!(first, second);
     member.receive(Message::Lease(LeaseMessage::Reply(vec![(first[0].0, whole())])));
-    assert_eq!(replies(&member.take_effects()), [], "a reply to an older request is ignored");
+    assert_eq!(replies(&member.take_effects()), [(local_id, whole())], "a distant leader answers late");
     member.receive(Message::Lease(LeaseMessage::Reply(vec![(second[0].0, whole())])));
-    assert_eq!(replies(&member.take_effects()), [(local_id, whole())]);
+    assert_eq!(replies(&member.take_effects()), [], "a request gets one reply");
 }
 
 #[test]

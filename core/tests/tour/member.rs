@@ -253,7 +253,7 @@ fn a_forwarded_proposal_that_times_out_has_an_unknown_outcome() {
     let local_id = member.request(put(), Some(ELECTION_TIMEOUT / 10));
     assert_eq!(forwards(&member.take_effects()), 1);
     member.pass(ELECTION_TIMEOUT / 5);
-    assert_eq!(errors(&member.take_effects()), [(local_id, RequestError::outcome_unknown())]);
+    assert_eq!(errors(&member.take_effects()), [(local_id, RequestError::outcome_unknown(false))]);
 }
 
 #[test]
@@ -266,17 +266,16 @@ fn a_read_without_a_reply_is_retried_with_a_new_id() {
     let second = sent_reads(&member.take_effects());
     assert_eq!((first.len(), second.len()), (1, 1));
     assert_ne!(first, second);
-    // The reply to the first attempt is for an earlier time, so it must be ignored.
+    // The first attempt also began after the read had arrived, so its late reply counts.
     member.receive(Message::Read(ReadMessage::Reply { reads: first, index: LogIndex(0) }));
-    assert_eq!(
-        member.take_effects().iter().filter(|effect| matches!(effect, LogEffect::Reply(..))).count(),
-        0
-    );
-    member.receive(Message::Read(ReadMessage::Reply { reads: second, index: LogIndex(0) }));
     assert_eq!(
         member.take_effects().iter().filter(|effect| matches!(effect, LogEffect::Reply(_, Ok(_), _))).count(),
         1
     );
+    // A later read must not take the other reply.
+    member.request(Body::Read, None);
+    member.receive(Message::Read(ReadMessage::Reply { reads: second, index: LogIndex(0) }));
+    assert!(!member.take_effects().iter().any(|effect| matches!(effect, LogEffect::Reply(..))));
 }
 
 #[test]
@@ -287,8 +286,7 @@ fn a_put_over_the_quota_is_rejected_and_raises_the_alarm_once() {
         index: LogIndex(3),
         revision: Revision(0),
         compacted: Revision(0),
-        stored_bytes: 990,
-        deletion_bytes: 0,
+        size: quorate_core::machine::StateSize { stored_bytes: 990, ..Default::default() },
         alarms: member::SpaceAlarms::default(),
     }));
     member.take_effects();

@@ -91,7 +91,7 @@ impl State {
     /// The bytes last reported to the log half that count against the quota.
     fn reported_bytes(&self) -> u64 {
         let reported = |report: &ToLogHalf| {
-            if let ToLogHalf::Applied { stored_bytes, .. } = report { Some(*stored_bytes) } else { None }
+            if let ToLogHalf::Applied { size, .. } = report { Some(size.stored_bytes) } else { None }
         };
         self.reports.iter().rev().find_map(reported).unwrap_or_default()
     }

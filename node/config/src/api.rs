@@ -57,6 +57,9 @@ pub(super) struct LimitFlags {
     /// Maximum number of operations in a transaction
     #[arg(long, default_value = "128")]
     pub max_txn_ops: usize,
+    /// Number of threads that serve clients; 0 is one for each processor, but at most 8
+    #[arg(long, default_value = "0", value_parser = workers)]
+    pub workers: usize,
     /// Maximum number of concurrent gRPC streams per client connection
     #[arg(long, default_value = "4294967295")]
     pub max_concurrent_streams: u32,
@@ -107,6 +110,17 @@ fn cors(text: &str) -> Result<Cors, ValueError> {
         "*" => Cors::Any,
         _ => Cors::Only(text.split(',').map(origin).collect::<Result<_, _>>()?),
     })
+}
+
+/// All writes pass one thread of the state half, so further workers would mostly cost memory and open files.
+fn workers(text: &str) -> Result<usize, &'static str> {
+    const DEFAULT_MAX: usize = 8;
+    match text.parse::<u8>().map_err(|_| "must be a number from 0 to 255")? {
+        0 => {
+            Ok(std::thread::available_parallelism().map_or(1, |processors| DEFAULT_MAX.min(processors.get())))
+        }
+        workers => Ok(workers.into()),
+    }
 }
 
 fn request_bytes(text: &str) -> Result<usize, ValueError> {

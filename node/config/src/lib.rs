@@ -130,6 +130,8 @@ pub struct Config {
     pub max_request_bytes: usize,
     pub memory: MemoryBudget,
     pub max_txn_ops: usize,
+    /// Threads that serve clients; at least one.
+    pub workers: usize,
     pub max_concurrent_streams: u32,
     pub keepalive: Keepalive,
     /// `--watch-progress-notify-interval`.
@@ -298,6 +300,7 @@ impl Config {
             cors: api.cors,
 
             max_request_bytes: limits.max_request_bytes,
+            workers: limits.workers,
             max_txn_ops: limits.max_txn_ops,
             max_concurrent_streams: limits.max_concurrent_streams,
             memory: MemoryBudget::of_process(Some(limits.memory_budget_bytes).filter(|bytes| *bytes > 0)),

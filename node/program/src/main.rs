@@ -33,22 +33,24 @@ fn main() -> ExitCode {
             return ExitCode::from(usage.exit);
         }
     };
+    if let Err(error) = survive_file_size_limit() {
+        output::report(format!("cannot block the signal SIGXFSZ: {error}"));
+        return ExitCode::FAILURE;
+    }
     if let Err(error) = logging::start(&config.log) {
         output::report(quorate_node::full_text(&error));
         return ExitCode::FAILURE;
     }
     log_panics();
-    if let Err(error) = survive_file_size_limit() {
-        tracing::error!(target: "quorate", %error, "cannot start this member");
-        return ExitCode::FAILURE;
-    }
-    match startup::run(config, quorate_tools::restore_founder) {
+    let exit = match startup::run(config, quorate_tools::restore_founder) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(target: "quorate", error = format!("{error:#}"), "cannot start this member");
             ExitCode::FAILURE
         }
-    }
+    };
+    logging::flush();
+    exit
 }
 
 /// Blocks SIGXFSZ, so that a write beyond `RLIMIT_FSIZE` fails with an error that names the file instead of
@@ -70,6 +72,7 @@ fn stop_on_panic() {
 
 /// Operators look for the reason of a stop in the log of the member.
 fn log_panics() {
+    const REPORT_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let place = panic.location().map_or_else(String::new, ToString::to_string);
@@ -78,6 +81,14 @@ fn log_panics() {
             target: "quorate", error = what, location = place,
             "internal error: this member stops"
         );
-        report(panic);
+        // The report would wait for a blocked output forever.
+        let watchdog = || {
+            std::thread::sleep(REPORT_LIMIT);
+            std::process::abort()
+        };
+        if logging::flush() && std::thread::Builder::new().spawn(watchdog).is_ok() {
+            report(panic);
+        }
+        std::process::abort();
     }));
 }

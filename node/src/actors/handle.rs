@@ -104,7 +104,7 @@ impl MemberHandle {
         // If the worker or the member has ended, the process is ending.
         let _ = self.requests.send((LogInput::Client(request), until));
         #[expect(clippy::disallowed_methods, reason = "a reply is lost only when the process ends")]
-        let (answer, passed) = reply.await.unwrap_or((Err(RequestError::outcome_unknown()), *timeline));
+        let (answer, passed) = reply.await.unwrap_or((Err(RequestError::outcome_unknown(false)), *timeline));
         *timeline = passed;
         answer
     }
@@ -198,11 +198,11 @@ impl Backend for MemberHandle {
     fn status(&self) -> Status {
         let view = self.current();
         let bytes = view.size_bytes();
-        let fits_disk = || self.shared.disk.borrow().quota_bytes(bytes, view.deletion_bytes());
+        let fits_disk = || self.shared.disk.borrow().quota_bytes(view.state_size());
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         Status {
             cluster: self.shared.member.cluster,
-            raft: self.shared.status(),
+            raft: self.shared.status().for_clients(),
             db_bytes: signed(bytes),
             // A compaction frees space at once, so the size in use equals the total size.
             db_bytes_in_use: signed(bytes),

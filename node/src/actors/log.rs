@@ -16,10 +16,8 @@ use crate::{
 };
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, StreamHandler};
 use quorate_core::{
-    consensus::{Configuration, Role},
-    member::{
-        Headroom, INPUTS_PER_FLUSH, LogEffect, LogHalf, LogInput, MemberEvent, StateInput, WalDone, WalWork,
-    },
+    consensus::{Configuration, DiskShortage, Role},
+    member::{INPUTS_PER_FLUSH, LogEffect, LogHalf, LogInput, MemberEvent, StateInput, WalDone, WalWork},
     types::{MemberId, SegmentId, WriteNumber},
     wal::segment_file_name,
 };
@@ -180,7 +178,11 @@ impl LogActor {
                 "all members support this feature level: from now on, members cannot return to a release \
                  without it"
             ),
-            MemberEvent::DiskAlarm { active, headroom } => log_disk_alarm(active, headroom),
+            MemberEvent::DiskAlarm { active, member } => log_disk_alarm(active, member),
+            MemberEvent::DiskShortage(shortage) => log_shortage(shortage),
+            MemberEvent::GivingUp(trouble) => {
+                tracing::warn!(target: "quorate", "this member gives up the lead, because {trouble}")
+            }
             MemberEvent::DiskExhausted(true) => tracing::error!(
                 target: "quorate",
                 "the disk of the data directory is full; this member keeps changes in its write-ahead log \
@@ -225,18 +227,27 @@ impl LogActor {
     }
 }
 
-fn log_disk_alarm(active: bool, Headroom { free_bytes, reserve_bytes }: Headroom) {
+fn log_disk_alarm(active: bool, member: MemberId) {
     if active {
         tracing::warn!(
-            target: "quorate", free_bytes, reserve_bytes,
-            "the disk of the data directory or of --wal-dir is nearly full; raising the NOSPACE alarm until \
-             there is room; enlarge the disk, or delete keys and compact"
+            target: "quorate", member_id = %member,
+            "no majority of the members has room on its disks; raising the NOSPACE alarm until there is room; \
+             enlarge the disks, or delete keys and compact"
         );
     } else {
-        tracing::info!(
-            target: "quorate", free_bytes, reserve_bytes,
-            "the disk has room again; clearing the NOSPACE alarm"
+        tracing::info!(target: "quorate", "a majority of the members has room again; clearing the NOSPACE alarm");
+    }
+}
+
+fn log_shortage(shortage: Option<DiskShortage>) {
+    if let Some(DiskShortage { kind, free_bytes, needed_bytes }) = shortage {
+        tracing::warn!(
+            target: "quorate", free_bytes, needed_bytes,
+            "the disk of the data directory or of --wal-dir is nearly full: this member {kind}; enlarge the disk, \
+             or delete other files"
         );
+    } else {
+        tracing::info!(target: "quorate", "the disk has room again");
     }
 }
 

@@ -26,3 +26,8 @@ pub(super) struct LogRead(pub WalDone);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct SnapshotRead(pub ChunkRead);
+
+/// A parked watch hub has work.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct Resume;

@@ -1,7 +1,13 @@
 //! Runs a watch hub for the watch streams of each worker. A hub has a thread of its own, because it waits for the
 //! disk when it reads history and previous values.
 
-use super::{messages::Wake, queues::batches, shared::Shared, timer::Timer};
+use super::{
+    messages::{Resume, Wake},
+    parked_hub::ParkedHub,
+    queues::batches,
+    shared::Shared,
+    timer::Timer,
+};
 use crate::{clock::Clock, storage::state::FjallReader};
 use actix::{Actor, ArbiterHandle, AsyncContext, Context, Handler, StreamHandler};
 use quorate_core::{
@@ -17,6 +23,8 @@ use tokio::sync::{mpsc, watch};
 pub(crate) const HUB_REQUESTS: usize = 4_096;
 /// Maximum pause after a turn. A longer turn means that the process was suspended.
 const REST_MAX: Duration = Duration::from_millis(20);
+/// A hub is parked after this many views in a row without a response.
+const IDLE_VIEWS: usize = 16;
 
 /// The queue of a worker's hub.
 #[derive(Clone, Debug)]
@@ -33,13 +41,17 @@ pub(crate) struct HubActor {
     /// `None` while there are no streams. A hub keeps a state in memory, and freeing an old state here costs
     /// several times as much as in the state half, which still has it in the cache of its processor.
     hub: Option<Hub<FjallReader>>,
+    /// Has the hub instead, while it is idle.
+    parked: Option<ParkedHub>,
+    parking_thread: ArbiterHandle,
+    idle_views: usize,
     limits: HubLimits,
     shared: Arc<Shared>,
     queue: Option<mpsc::Receiver<HubRequest>>,
     streams: HashMap<StreamId, Client>,
     /// Streams that have sent or received something since the last turn.
     touched: Vec<StreamId>,
-    /// Whether there are streams.
+    /// Whether this thread needs the published states: there are streams, and the hub is not parked.
     is_watched: watch::Sender<bool>,
     effects: Vec<HubEffect>,
     /// Number of unsynced watches after the last turn.
@@ -66,12 +78,20 @@ impl Pace {
 }
 
 impl HubActor {
-    /// Starts a hub on a thread.
+    /// Starts a hub on a thread. While it is idle, it runs on `parking_thread`.
     #[must_use]
-    pub fn start_on(thread: &ArbiterHandle, shared: Arc<Shared>, limits: HubLimits) -> HubHandle {
+    pub fn start_on(
+        thread: &ArbiterHandle,
+        parking_thread: ArbiterHandle,
+        shared: Arc<Shared>,
+        limits: HubLimits,
+    ) -> HubHandle {
         let (sender, queue) = mpsc::channel(HUB_REQUESTS);
         Self::start_in_arbiter(thread, move |_| Self {
             hub: None,
+            parked: None,
+            parking_thread,
+            idle_views: 0,
             limits,
             shared,
             queue: Some(queue),
@@ -84,6 +104,26 @@ impl HubActor {
             timer: Timer::default(),
         });
         HubHandle(sender)
+    }
+
+    fn park_if_idle(&mut self, ctx: &Context<Self>) {
+        let is_idle = |hub: &mut Hub<_>| {
+            self.idle_views >= IDLE_VIEWS && hub.behind() == 0 && hub.deadline() > Clock.now().monotonic
+        };
+        if let Some(hub) = self.hub.take_if(is_idle) {
+            let (actor, views) = (ctx.address(), self.shared.view.subscribe());
+            self.parked =
+                Some(ParkedHub::new(hub, &self.parking_thread, views, move || actor.do_send(Resume)));
+            self.is_watched.send_replace(false);
+        }
+    }
+
+    /// Each handler begins with this.
+    fn resume(&mut self) {
+        if let Some((hub, effects)) = self.parked.take().map(ParkedHub::resume) {
+            (self.hub, self.idle_views) = (Some(hub), 0);
+            self.effects.extend(effects);
+        }
     }
 
     fn step(&mut self, input: HubInput<FjallReader>) {
@@ -184,6 +224,7 @@ fn views(
 
 impl StreamHandler<Vec<HubRequest>> for HubActor {
     fn handle(&mut self, requests: Vec<HubRequest>, ctx: &mut Self::Context) {
+        self.resume();
         for request in requests {
             self.take(request);
         }
@@ -193,7 +234,19 @@ impl StreamHandler<Vec<HubRequest>> for HubActor {
 
 impl StreamHandler<Arc<View<FjallReader>>> for HubActor {
     fn handle(&mut self, view: Arc<View<FjallReader>>, ctx: &mut Self::Context) {
+        self.resume();
         self.step(HubInput::Published(view));
+        self.idle_views = if self.effects.is_empty() { self.idle_views + 1 } else { 0 };
+        self.flush(ctx);
+        self.park_if_idle(ctx);
+    }
+}
+
+impl Handler<Resume> for HubActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Resume, ctx: &mut Self::Context) {
+        self.resume();
         self.flush(ctx);
     }
 }
@@ -202,6 +255,7 @@ impl Handler<Wake> for HubActor {
     type Result = ();
 
     fn handle(&mut self, _: Wake, ctx: &mut Self::Context) {
+        self.resume();
         self.timer.fired();
         self.step(HubInput::Wake);
         self.flush(ctx);
@@ -234,6 +288,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let HubHandle(hub) = HubActor::start_on(
             &actix::Arbiter::current(),
+            actix::Arbiter::current(),
             Shared::of_a_new_member(directory.path()),
             HubLimits::default(),
         );
@@ -250,8 +305,12 @@ mod tests {
         let shared = Shared::of_a_new_member(directory.path());
         let holders = || Arc::strong_count(&shared.view.borrow());
         let unwatched = holders();
-        let HubHandle(hub) =
-            HubActor::start_on(&actix::Arbiter::current(), Arc::clone(&shared), HubLimits::default());
+        let HubHandle(hub) = HubActor::start_on(
+            &actix::Arbiter::current(),
+            actix::Arbiter::current(),
+            Arc::clone(&shared),
+            HubLimits::default(),
+        );
         for stream in [StreamId(1), StreamId(2)] {
             assert_eq!(holders(), unwatched);
             let (responses, mut receiver) = responses(&WatchMetrics::default());
@@ -271,6 +330,7 @@ mod tests {
         // The responses to two requests fill the stream.
         let HubHandle(hub) = HubActor::start_on(
             &actix::Arbiter::current(),
+            actix::Arbiter::current(),
             Shared::of_a_new_member(directory.path()),
             HubLimits { stream_bytes: 100, ..HubLimits::default() },
         );

@@ -4,8 +4,11 @@
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::{fs, sync::OnceLock};
 
-/// File descriptors reserved for log segments, journals, peers, listeners and threads.
+/// File descriptors reserved for log segments, journals, peers, listeners and threads, with [`OWN_WORKERS`] workers.
 const OWN: usize = 160;
+const OWN_WORKERS: usize = 8;
+/// File descriptors of a worker, for its event loop.
+const PER_WORKER: usize = 4;
 /// Maximum number of table files that one state store keeps open, which is up to 64 GiB of values. A read of any
 /// other file must open it first.
 const TABLES_MAX: usize = 8_192;
@@ -56,6 +59,12 @@ impl Descriptors {
         Self(limit.unwrap_or(usize::MAX).saturating_sub(inherited()))
     }
 
+    /// Subtracts the files of the workers that [`OWN`] does not include.
+    #[must_use]
+    pub fn without_workers(self, workers: usize) -> Self {
+        Self(self.0.saturating_sub(PER_WORKER * workers.saturating_sub(OWN_WORKERS)))
+    }
+
     /// With a lower limit, a member could report that it is ready and then accept no connection.
     ///
     /// # Errors
@@ -92,6 +101,7 @@ mod tests {
     fn a_limit_below_the_needs_of_a_member_is_rejected() {
         Descriptors(OWN).require_enough().unwrap();
         assert!(Descriptors(OWN - 1).require_enough().unwrap_err().to_string().contains("ulimit -n"));
+        assert!(Descriptors(800).without_workers(192).require_enough().is_err());
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::{
     actors::{HubActor, Inbound, MemberHandle, Shared},
     net::{
         tls::{Acceptor, REVOKED, common_name},
-        transport::hello::MAGIC,
+        transport::PEER_REQUEST,
     },
     telemetry::{threads, throttle::Throttle},
     url::{Address, Url},
@@ -253,6 +253,8 @@ pub(crate) struct WorkerContext {
     pub inbox: mpsc::Sender<Inbound>,
     pub server_context: ServerContext,
     pub hub_limits: HubLimits,
+    /// Runs the idle watch hubs of all workers.
+    pub parking_thread: actix::ArbiterHandle,
     pub max_concurrent_streams: u32,
     pub keepalive: Keepalive,
     pub stop: tokio::sync::watch::Receiver<bool>,
@@ -267,7 +269,12 @@ impl WorkerContext {
         }
         let start = || {
             let thread = threads::arbiter_without_sockets("watch-hub").handle();
-            let hub = HubActor::start_on(&thread, Arc::clone(&self.shared), self.hub_limits);
+            let hub = HubActor::start_on(
+                &thread,
+                self.parking_thread.clone(),
+                Arc::clone(&self.shared),
+                self.hub_limits,
+            );
             MemberHandle::start_here(Arc::clone(&self.shared), hub, self.inbox.clone())
         };
         OWN.with(|own| own.get_or_init(start).clone())
@@ -613,11 +620,11 @@ async fn sniff(io: &mut (impl AsyncRead + Unpin)) -> Result<(FirstBytes, Bytes),
             if seen.starts_with(PREFACE) {
                 return Ok(FirstBytes::Request(HttpVersion::Http2));
             }
-            if seen.starts_with(MAGIC) {
+            if seen.starts_with(PEER_REQUEST.as_bytes()) {
                 return Err(Rejected::Peer);
             }
             // Keeps reading as long as more bytes could complete one of these prefixes.
-            if !PREFACE.starts_with(&seen) && !MAGIC.starts_with(&seen) {
+            if !PREFACE.starts_with(&seen) && !PEER_REQUEST.as_bytes().starts_with(&seen) {
                 return match seen[0] {
                     0x16 => Ok(FirstBytes::Handshake),
                     b'A'..=b'Z' | b'a'..=b'z' => Ok(FirstBytes::Request(HttpVersion::Http1)),

@@ -2,7 +2,7 @@
 
 use super::Stream;
 use http_body_util::{BodyExt as _, Limited};
-use hyper::{Request, StatusCode, client::conn::http1, header};
+use hyper::{Request, Response, client::conn::http1, header};
 use hyper_util::rt::TokioIo;
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -10,11 +10,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// Maximum length of a page.
 const PAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Returns the status and the body. The caller limits the time.
+/// Returns the response, with any status. The caller limits the time.
 ///
 /// # Errors
 /// The connection fails, or the page is too long.
-pub async fn get(stream: Stream, host: &str, path: &str, body: String) -> io::Result<(StatusCode, String)> {
+pub async fn get(stream: Stream, host: &str, path: &str, body: String) -> io::Result<Response<String>> {
     send(stream, Request::get(path).header(header::HOST, host).body(body).map_err(io::Error::other)?).await
 }
 
@@ -25,12 +25,12 @@ pub async fn get(stream: Stream, host: &str, path: &str, body: String) -> io::Re
 pub async fn send(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<String>,
-) -> io::Result<(StatusCode, String)> {
+) -> io::Result<Response<String>> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     let read = async move {
         let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
         let body = Limited::new(body, PAGE_BYTES_MAX).collect().await.map_err(io::Error::other)?;
-        Ok((head.status, String::from_utf8_lossy(&body.to_bytes()).into_owned()))
+        Ok(Response::from_parts(head, String::from_utf8_lossy(&body.to_bytes()).into_owned()))
     };
     futures::join!(read, connection).0
 }

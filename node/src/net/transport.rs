@@ -1,56 +1,67 @@
 //! Connections between members: frames over TCP or TLS. Each member has two connections to each peer, so that
 //! small control messages never wait behind bulk data.
 //!
-//! A member only sends on connections that it has opened, and only reads from connections that it has
-//! accepted. Messages may be lost: the consensus actor sends important ones again.
+//! Each member opens its two connections, and every connection works in both directions. So it is enough if one of
+//! two members can reach the other. Messages may be lost: the consensus actor sends important ones again.
 //!
 //! A member connects to the peers in its configuration and to any peer that has connected to it. The log,
 //! which contains the configuration, may lag behind when a peer is new or has moved. So each hello contains
 //! the URLs of its sender, from its flags and from its log.
 
+pub(crate) mod accept;
 mod clocks;
-pub(crate) mod connection;
+mod dial;
+mod end;
 pub(crate) mod frame;
+pub(crate) mod limits;
+mod link;
 pub(crate) mod lobby;
 mod peer_tls;
 mod peers;
 mod reach;
+mod route;
 #[cfg(test)]
 mod tests;
 mod traffic;
+mod upgrade;
 
-use crate::{clock::Clock, limits::byte_budget::ByteBudget, telemetry::throttle::Throttle};
+use crate::{clock::Clock, limits::byte_budget::ByteBudget, net::Stream, telemetry::throttle::Throttle};
 pub(crate) use clocks::MemberClocks;
-pub(crate) use connection::{ANSWER_TIMEOUT, ask, request_members};
-use connection::{HELLO_BYTES, HELLO_TIMEOUT};
+pub(crate) use dial::{ask, request_join, request_members};
 use frame::{FrameReader, RECEIVE_BYTES};
-use hello::{PeerIdentity, PeerRejection};
+use hello::{HelloReply, PROTOCOL, PeerIdentity, PeerRejection};
+pub(crate) use limits::ANSWER_TIMEOUT;
+use limits::{HELLO_BYTES, SILENCES_MAX};
 pub use peer_tls::PeerTls;
 use peers::Peers;
 use quorate_core::{
     cluster::admission::{Addresses, Admission, OwnLog, Roster},
     cluster::auto_join::{Application, JoinReply},
     consensus::{Configuration, Envelope},
+    storage::codec,
     types::{ClusterId, Incarnation, MemberId},
 };
 use quorate_web::Observations;
 pub(crate) use quorate_wire::hello;
+use serde::Serialize;
 use std::{
+    io,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
-use tokio::{net::TcpListener, sync::watch};
+use tokio::{io::AsyncWriteExt as _, net::TcpListener, sync::watch};
 pub use traffic::Traffic;
+pub(crate) use upgrade::PEER_REQUEST;
 
 /// An event from a connection of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerEvent {
-    /// Its sender is the member that opened the connection.
+    /// Its sender is the member at the other end.
     Received(Envelope),
-    /// The last control connection from this member closed.
+    /// The last control connection with this member closed, and no new one has reached it.
     Closed(MemberId),
     /// Peers report that this process must not run, and why.
     Banned(String),
@@ -85,12 +96,14 @@ pub(crate) struct PeerSettings {
     pub fresh: Arc<AtomicBool>,
     /// The part of its log that this process can prove.
     pub own_log: Arc<Mutex<OwnLog>>,
-    /// A ping is sent after this time without a message.
+    /// Time between two pings on a connection.
     pub ping_interval: Duration,
     /// The unit of timeouts on connections: the election timeout.
     pub silence: Duration,
     /// The configured URLs of this member. The logs of its peers may not contain them yet.
     pub peer_urls: Vec<String>,
+    /// The body of `/version`.
+    pub version_page: String,
     pub deliver: Deliver,
     pub roster: CurrentRoster,
     pub newest_roster: NewestRoster,
@@ -165,7 +178,7 @@ impl Transport {
 
     /// Accepts connections of peers forever.
     pub async fn serve(self, listener: TcpListener, is_secure: bool) {
-        connection::accept(self, listener, is_secure).await;
+        accept::accept(self, listener, is_secure).await;
     }
 
     fn admission(&self) -> MutexGuard<'_, Admission> {
@@ -180,11 +193,35 @@ impl Transport {
 
     /// A connection without progress for this time is closed.
     fn stall(&self) -> Duration {
-        self.0.settings.silence * connection::SILENCES_MAX
+        self.0.settings.silence * SILENCES_MAX
     }
 
-    fn hello_reader(&self) -> FrameReader {
-        FrameReader::new(HELLO_BYTES, HELLO_TIMEOUT, Arc::clone(&self.0.receiving))
+    fn hello_reader(&self, silence: Duration) -> FrameReader {
+        FrameReader::new(HELLO_BYTES, silence, Arc::clone(&self.0.receiving))
+    }
+
+    /// Writes the last frame of a connection.
+    async fn close_with(&self, stream: &mut Stream, frame: impl Serialize) -> io::Result<()> {
+        frame::write_all(stream, &codec::encoded(PROTOCOL, &frame), self.stall()).await?;
+        // The other side may have read the frame and closed the connection already.
+        let _ = stream.shutdown().await;
+        Ok(())
+    }
+
+    /// Passes on that this member must not run, if the reply says so.
+    async fn report_rejection(&self, reply: HelloReply) {
+        let event = match reply {
+            HelloReply::Banned(reason) => PeerEvent::Banned(reason),
+            HelloReply::Removed => PeerEvent::Removed,
+            HelloReply::Accepted(_) | HelloReply::Rejected(_) => return,
+        };
+        (self.0.settings.deliver)(event).await;
+    }
+
+    /// Whether the roster has this id. The id in a hello is not authenticated, so metrics and clocks are kept
+    /// only for the ids of members. This limits the number of metrics and clocks.
+    fn is_member(&self, id: MemberId) -> bool {
+        (self.0.settings.roster)().members.iter().any(|member| member.id == id)
     }
 
     fn identity(&self) -> PeerIdentity {

@@ -9,7 +9,7 @@ use crate::{
     clock::Clock,
     net::{
         listen::{Bound, Endpoint},
-        transport::{PeerTls, connection::request_join, hello::JoinRequest, lobby},
+        transport::{PeerTls, hello::JoinRequest, lobby, request_join},
     },
     random,
     storage::{aside, data_dir::DataDir, durable, owner, state::StateStore, wal},
@@ -203,6 +203,7 @@ pub(super) async fn graduate(backend: MemberHandle, own: MemberId, listed: usize
 
 /// Replaces this process by one that joins as a new member. This ends all threads, and closes all files.
 pub(super) fn start_again(removed: MemberId) -> ! {
+    crate::telemetry::logging::flush();
     let error = match env::current_exe() {
         Ok(program) => Command::new(program)
             .args(env::args_os().skip(1))

@@ -1,13 +1,12 @@
 //! The first steps, printed when a member starts on a terminal without settings.
 
+use crate::telemetry::logging;
 use quorate_config::{Config, LogFormat};
-use std::io::{self, Write as _};
 
 /// Prints the banner, unless a program may read the log.
 pub(super) fn print(config: &Config) {
     if let Some(text) = banner(config) {
-        // As for the log, the member continues if the terminal is closed.
-        let _ = io::stderr().write_all(text.as_bytes());
+        logging::print(&text);
     }
 }
 

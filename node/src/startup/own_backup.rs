@@ -149,8 +149,7 @@ impl Supervisor {
     /// The working copy of a bucket must not raise the alarm NOSPACE.
     fn require_room(&self, to: &str, bytes: u64) -> Result<()> {
         let disk = *self.shared.disk.borrow();
-        let (room, needed) =
-            (disk.quota_bytes(0, self.backend.current().deletion_bytes()), bytes + MARGIN_BYTES);
+        let (room, needed) = (disk.spare_bytes(self.backend.current().state_size()), bytes + MARGIN_BYTES);
         ensure!(
             room >= needed || !to.contains("://"),
             "the backup needs {needed} bytes in --data-dir, but only {room} are available: enlarge the disk"

@@ -55,6 +55,7 @@ pub(super) fn settings(
         fresh: Arc::clone(fresh),
         own_log: Arc::clone(own_log),
         ping_interval: config.election_timeout / 4,
+        version_page: context.server_context.options().versions.page(),
         silence: config.election_timeout,
         deliver: Arc::new(move |event: PeerEvent| {
             let inbox = Arc::clone(&inbox);

@@ -28,8 +28,8 @@ use crate::{
     random,
     storage::{data_dir::DataDir, owner, space, state::Persister, wal::Wal},
     telemetry::{
-        audit_file::AuditFile, client_events, logging, process_metrics::ProcessMetrics,
-        slow_syncs::SlowSyncs, spans::Spans, threads,
+        audit_file::AuditFile, client_events, log_queue::LOST_LINES, logging,
+        process_metrics::ProcessMetrics, slow_syncs::SlowSyncs, spans::Spans, threads,
     },
 };
 use actix::{Addr, Arbiter};
@@ -227,7 +227,11 @@ impl RunningMember {
         let server_context =
             settings::server_context(&config, metrics, audit_log, observations.clone(), lease_seed);
         client_events::log(&server_context, Arc::clone(&slow_syncs));
-        server_context.control_log(LogControl { level: logging::level, set_level: logging::set_level });
+        server_context.control_log(LogControl {
+            level: logging::level,
+            set_level: logging::set_level,
+            blocked_for: logging::blocked_for,
+        });
         if let Some(spans) = &spans {
             server_context.trace(SpanSource {
                 tracer: spans.tracer.clone(),
@@ -454,8 +458,11 @@ impl RunningMember {
             metrics: self.backup_metrics.clone(),
         };
         let clients = clients.chain(backup.start(readiness.clone()));
-        let workers = settings::workers();
-        let connections = Descriptors::of_process().for_clients().min(workers * WORKER_CONNECTIONS);
+        let workers = self.config.workers;
+        let connections = Descriptors::of_process()
+            .without_workers(workers)
+            .for_clients()
+            .min(workers * WORKER_CONNECTIONS);
         let server =
             listen::serve(clients.chain(http_clients).collect(), workers, connections, &self.context)
                 .context("cannot serve clients")?;
@@ -499,7 +506,7 @@ impl RunningMember {
         // The lock of the data directory must outlive all writes: the end of the process stops the threads of
         // the WAL and the state store first, and releases the lock after that.
         let _locked = self.directory;
-        std::process::exit(0)
+        crate::exit(0)
     }
 
     /// A leader that stops has another member elected first, so that clients wait for no election timeout.
@@ -536,6 +543,11 @@ fn register_metrics(metrics: &mut Registry, wal: &Wal, persister: &Persister, sh
         "etcd_server_proposals_failed",
         "Proposals that failed",
         shared.proposals_failed.clone(),
+    );
+    metrics.register(
+        "quorate_log_lines_lost",
+        "Log lines that were dropped, because an output was blocked or failed",
+        LOST_LINES.clone(),
     );
     metrics.register_collector(Box::new(ProcessMetrics::starting()));
 }

@@ -4,6 +4,7 @@
 use crate::{
     actors::{Inbound, Member, Shared},
     net::listen::WorkerContext,
+    telemetry::threads,
 };
 use prometheus_client::registry::Registry;
 use quorate_config::{
@@ -25,11 +26,6 @@ use tokio::sync::{mpsc, watch};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size of the log that each of `--snapshot-catchup-entries` may keep, so that a higher flag keeps more.
 const RETAINED_ENTRY_BYTES: u64 = 4 << 10;
-
-/// Threads that serve clients: one per processor.
-pub(super) fn workers() -> usize {
-    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
-}
 
 fn request_timeout(config: &Config) -> Duration {
     REQUEST_TIMEOUT + 2 * config.election_timeout
@@ -106,7 +102,8 @@ pub(super) fn worker_context(
         shared,
         inbox,
         server_context,
-        hub_limits: hub_limits(config, workers()),
+        hub_limits: hub_limits(config, config.workers),
+        parking_thread: threads::arbiter_without_sockets("idle-hubs").handle(),
         max_concurrent_streams: config.max_concurrent_streams,
         keepalive: config.keepalive,
         stop,

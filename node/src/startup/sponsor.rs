@@ -4,7 +4,7 @@
 use crate::{
     actors::{MemberHandle, Shared},
     clock::Clock,
-    net::transport::{AnswerApplication, PeerTls, connection::request_join, hello::JoinRequest},
+    net::transport::{AnswerApplication, PeerTls, hello::JoinRequest, request_join},
 };
 use quorate_config::{Config, identity::Founding};
 use quorate_core::{

@@ -49,7 +49,7 @@ impl StandIn {
                     () = signals.until_signal() => {
                         // Every step of a start survives a crash.
                         tracing::info!(target: "quorate", "received signal; stopped before the member has started");
-                        std::process::exit(0)
+                        crate::exit(0)
                     }
                 }
             });

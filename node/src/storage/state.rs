@@ -13,6 +13,7 @@ mod parts;
 mod persister;
 mod reader;
 mod receiving;
+mod strays;
 mod tables;
 mod task;
 #[cfg(test)]
@@ -322,6 +323,7 @@ impl StateStore {
         workers: usize,
     ) -> Result<Self, StateError> {
         fs::create_dir_all(path).map_err(failed("create", path))?;
+        strays::move_aside(path)?;
         let mut marks = MarkFile::open(path).map_err(failed("open the sync mark in", path))?;
         let (mut repaired, mut unchecked) = (None, Vec::new());
         let is_suspect = path.join(SUSPECT).exists();

@@ -3,14 +3,16 @@
 
 use crate::{
     clock::local_time,
-    telemetry::{TelemetryError, log_file::LogFile, member_names::MEMBER_NAMES},
+    telemetry::{TelemetryError, log_file::LogFile, log_queue::LogQueue, member_names::MEMBER_NAMES},
 };
 use quorate_config::{LogFormat, LogOutput, LogSettings, parse_level};
 use serde_json::{Map, Value};
 use std::{
     fmt, fs, io,
     io::{IsTerminal, Write},
+    path::PathBuf,
     sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::Duration,
 };
 use time::{OffsetDateTime, macros::format_description};
 use tracing::{
@@ -32,6 +34,7 @@ use tracing_subscriber::{
 /// A log file that cannot be opened, or a second call.
 pub fn start(settings: &LogSettings) -> Result<(), TelemetryError> {
     let sink = Sink::open(settings)?;
+    let _ = SINK.set(Arc::clone(&sink));
     let to_terminal = settings.outputs == [LogOutput::Stderr] && io::stderr().is_terminal();
     let has_colours = to_terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let (filter, handle) = reload::Layer::new(filter_of(settings.level));
@@ -40,6 +43,28 @@ pub fn start(settings: &LogSettings) -> Result<(), TelemetryError> {
     let registry = tracing_subscriber::registry().with(filter);
     let layer = tracing_subscriber::fmt::layer().with_writer(sink).with_ansi(has_colours);
     registry.with(layer.event_format(Lines(settings.format))).try_init().map_err(TelemetryError::Subscriber)
+}
+
+static SINK: OnceLock<Arc<Sink>> = OnceLock::new();
+
+fn outputs() -> impl Iterator<Item = &'static Arc<LogQueue>> {
+    SINK.get().into_iter().flat_map(|sink| &sink.0)
+}
+
+/// Writes the last lines before the process ends. Returns false if an output is blocked.
+pub fn flush() -> bool {
+    const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+    outputs().filter(|output| !output.flush(FLUSH_TIMEOUT.saturating_sub(output.blocked_for()))).count() == 0
+}
+
+/// How long an output has been blocked.
+pub(crate) fn blocked_for() -> Duration {
+    outputs().map(|output| output.blocked_for()).max().unwrap_or_default()
+}
+
+/// Adds text that is no log line.
+pub(crate) fn print(text: &str) {
+    outputs().for_each(|output| output.push(text.as_bytes()));
 }
 
 /// The current level, and the function that changes the filter. Like the log itself, there is one for the
@@ -88,31 +113,27 @@ pub fn set_level(name: &str) -> Result<(), String> {
 
 /// The outputs of the log. Each line is written with one call.
 #[derive(Debug)]
-struct Sink(Vec<Output>);
-
-#[derive(Debug)]
-enum Output {
-    Stderr,
-    Stdout,
-    File(Mutex<fs::File>),
-    Rotated(Mutex<LogFile>),
-}
+struct Sink(Vec<Arc<LogQueue>>);
 
 impl Sink {
     fn open(settings: &LogSettings) -> Result<Arc<Self>, TelemetryError> {
+        let open_file = |path: &PathBuf| match settings.rotation {
+            Some(rotation) => {
+                let mut file = LogFile::open(path, rotation)?;
+                LogQueue::start(move |line| file.write(line))
+            }
+            None => {
+                let mut file = fs::File::options().create(true).append(true).open(path)?;
+                LogQueue::start(move |line| file.write_all(line))
+            }
+        };
         let open = |output: &LogOutput| {
-            let path = match output {
-                LogOutput::Stderr => return Ok(Output::Stderr),
-                LogOutput::Stdout => return Ok(Output::Stdout),
-                LogOutput::File(path) => path,
+            let (name, opened) = match output {
+                LogOutput::Stderr => ("stderr".into(), LogQueue::start(|line| io::stderr().write_all(line))),
+                LogOutput::Stdout => ("stdout".into(), LogQueue::start(|line| io::stdout().write_all(line))),
+                LogOutput::File(path) => (path.clone(), open_file(path)),
             };
-            let opened = match settings.rotation {
-                Some(rotation) => LogFile::open(path, rotation).map(|file| Output::Rotated(Mutex::new(file))),
-                None => {
-                    fs::File::options().create(true).append(true).open(path).map(Mutex::new).map(Output::File)
-                }
-            };
-            opened.map_err(|error| TelemetryError::LogOutput(path.clone(), error))
+            opened.map_err(|error| TelemetryError::LogOutput(name, error))
         };
         Ok(Arc::new(Self(settings.outputs.iter().map(open).collect::<Result<_, _>>()?)))
     }
@@ -120,15 +141,7 @@ impl Sink {
 
 impl Write for &Sink {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        for output in &self.0 {
-            // The member continues if the log cannot be written.
-            let _ = match output {
-                Output::Stderr => io::stderr().lock().write_all(line),
-                Output::Stdout => io::stdout().lock().write_all(line),
-                Output::File(file) => file.lock().unwrap_or_else(PoisonError::into_inner).write_all(line),
-                Output::Rotated(file) => file.lock().unwrap_or_else(PoisonError::into_inner).write(line),
-            };
-        }
+        self.0.iter().for_each(|output| output.push(line));
         Ok(line.len())
     }
     fn flush(&mut self) -> io::Result<()> {
@@ -292,10 +305,11 @@ mod tests {
     }
 
     fn line_of(settings: &LogSettings, log: impl FnOnce()) -> String {
-        let layer =
-            tracing_subscriber::fmt::layer().with_writer(Sink::open(settings).unwrap()).with_ansi(false);
+        let sink = Sink::open(settings).unwrap();
+        let layer = tracing_subscriber::fmt::layer().with_writer(Arc::clone(&sink)).with_ansi(false);
         let registry = tracing_subscriber::registry();
         tracing::subscriber::with_default(registry.with(layer.event_format(Lines(settings.format))), log);
+        assert!(sink.0[0].flush(Duration::from_secs(60)));
         let LogOutput::File(path) = &settings.outputs[0] else { panic!("the test logs to a file") };
         fs::read_to_string(path).unwrap()
     }

@@ -6,9 +6,10 @@ use quorate_core::{
     command::COMMAND_BYTES,
     consensus::{Envelope, ForwardMessage, Message},
     storage::codec::{self, FrameError},
-    types::MemberId,
+    types::{MemberId, WallMs},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::time::Duration;
 
 /// Maximum size of a frame. It does not depend on flags, so that all members can receive every entry that one
 /// member appends. It is the maximum size of a command plus room for the fields around it.
@@ -21,16 +22,20 @@ const READ_BYTES: usize = 16 << 10;
 /// A message after the hello. New variants are appended.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Frame {
-    /// A sign of life.
-    Ping,
+    /// A sign of life, with the age of the connection at its sender.
+    Ping(Duration),
     /// A message for the log half.
     Message(Envelope),
     /// The connecting member rejects the process that has answered its hello.
     Leave(HelloReply),
+    /// The answer to the newest `Ping`, with its value.
+    Pong(Duration),
+    /// The sender's time, because the clocks of the members may differ.
+    Time(WallMs),
 }
 
 impl Frame {
-    /// Checks a frame from a connection that `sender` has opened.
+    /// Checks a frame from a connection with `sender`.
     ///
     /// # Errors
     /// The reason why no correct member sends this frame.

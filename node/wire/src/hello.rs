@@ -15,11 +15,11 @@ use quorate_core::{
     cluster::admission::{AdmissionError, REMOVED},
     cluster::auto_join::Application,
     storage::codec,
-    types::{ClusterId, MemberId, WallMs},
+    types::{ClusterId, MemberId},
 };
 use serde::{Deserialize, Serialize};
 
-/// The first bytes of each connection between members.
+/// The first bytes of each connection between members, after its HTTP upgrade.
 pub const MAGIC: &[u8; 8] = b"QUORATE\n";
 /// The whole request for the members of the cluster. The response is a [`ClusterReply`].
 pub const MEMBERS_REQUEST: &[u8; 8] = b"QUORATE?";
@@ -39,8 +39,6 @@ pub struct Hello {
     pub channel: Channel,
     /// The URLs of the sender. The receiver may not know this member or its new address.
     pub peer_urls: Vec<String>,
-    /// The sender's time, because the clocks of the members may differ.
-    pub time: Option<WallMs>,
 }
 
 impl Hello {
@@ -191,9 +189,8 @@ mod tests {
             to: MemberId(0xddee),
             channel: Channel::Bulk,
             peer_urls: vec!["http://a:1".into()],
-            time: Some(WallMs(0x1234)),
         };
-        insta::assert_snapshot!(hex(&hello.opening()), @"51554f524154450a2e000000e9c6cf200188ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02eebb0301010a687474703a2f2f613a3101b424");
+        insta::assert_snapshot!(hex(&hello.opening()), @"51554f524154450a2b0000003bcb69d00188ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02eebb0301010a687474703a2f2f613a31");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Accepted(identity()))), @"1c000000385a44c9010088ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Rejected("no".into()))), @"05000000e6f9dba40101026e6f");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Banned("no".into()))), @"05000000df70f9c60102026e6f");
@@ -220,7 +217,6 @@ mod tests {
             to: MemberId(0xddee),
             channel: Channel::Control,
             peer_urls: vec!["http://a:1".into()],
-            time: Some(WallMs(5)),
         };
         let bytes = encoded(&NewerHello(hello.clone(), vec![1, 2, 3]));
         assert_eq!(codec::decode::<Hello>(PROTOCOL, &bytes, 4_096), Ok((hello, bytes.len())));

@@ -27,7 +27,7 @@ impl Counters {
             keys: state.key_count(),
             live_bytes: state.live_bytes(),
             other_bytes: state.other_bytes(),
-            deletion_bytes: state.deletion_bytes(),
+            deletion_bytes: state.state_size().deletion_bytes,
         }
     }
 }

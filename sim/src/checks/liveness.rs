@@ -9,8 +9,9 @@ use crate::engine::network::SlowLink;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::World;
 use crate::faults::control::Control;
+use crate::faults::illness::Patient;
 use crate::faults::memory_rot::MemoryRotState;
-use crate::faults::schedule::{FaultClass, SlowReturn};
+use crate::faults::schedule::{Fault, FaultClass, SlowReturn};
 use crate::member::members::Members;
 use crate::recording::text::{Text, about};
 use quorate_checker::history::{OpId, Outcome, Refused};
@@ -49,6 +50,7 @@ pub(crate) struct LivenessChecks {
     /// The member that restarts once clients have stopped.
     pub(crate) late: Option<usize>,
     returning: Option<Returning>,
+    patient: Option<Patient>,
     /// When a leader last began to yield to a member with a higher priority.
     pub(crate) yielded: Option<Nanos>,
 }
@@ -79,9 +81,21 @@ impl LivenessChecks {
         let timeout = world.parameters.election;
         let fault = world.schedule.standing_cut.clone().expect("only then is there such a phase");
         world.fault_counters.fired(fault.class());
-        world.disturb(CUT, &fault);
         self.since = Some(world.now);
         self.term = world.members.max_term();
+        if let Fault::Ill { illness, leads } = fault {
+            self.patient = Patient::infect(world, illness, leads, CUT);
+        } else {
+            world.disturb(CUT, &fault);
+        }
+        if let Some(patient) = &self.patient {
+            // An earlier write could succeed before the illness has had its effect.
+            patient
+                .healthy
+                .keys()
+                .for_each(|&member| world.after(TIMEOUTS_MAX * timeout, Event::Probe { member }));
+            return world.after(2 * TIMEOUTS_MAX * timeout, Event::Phase(Phase::CutJudged));
+        }
         for member in 0..world.members.len() {
             if world.members[member].process.is_some() {
                 sessions.probe(world, member);
@@ -183,6 +197,9 @@ impl LivenessChecks {
 
     pub fn check_cut(&self, world: &mut World) {
         let (since, before) = (self.since.expect("it was cut"), self.term);
+        if let Some(patient) = &self.patient {
+            patient.check(world);
+        }
         let reach = Self::best_reach(world);
         if reach * 2 <= world.members.current().len() {
             // Nothing is guaranteed if the live members have no quorum.
@@ -228,6 +245,9 @@ impl LivenessChecks {
             // The write may have been rejected because there is no leader, so send it again.
             sessions.probe(world, member);
         }
+        if let Some(has_served) = self.patient.as_mut().and_then(|patient| patient.healthy.get_mut(&member)) {
+            *has_served |= matches!(outcome, Outcome::Ok { .. });
+        }
         if !self.probes.remove(&op) {
             return;
         }
@@ -258,7 +278,11 @@ impl LivenessChecks {
 
     /// Sends a write to a member. Reports a violation if the member has not accepted one in time.
     pub fn on_probe(&mut self, world: &mut World, sessions: &mut Sessions, member: usize) {
-        let since = world.alive_since.expect("only then");
+        let Some(since) = world.alive_since else {
+            // The end of the illness judges this write.
+            sessions.probe(world, member);
+            return;
+        };
         if world.now > since + TIMEOUTS_MAX * world.parameters.election {
             let text = format!(
                 "has rejected every write for {TIMEOUTS_MAX} election timeouts, although \

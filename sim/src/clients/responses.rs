@@ -55,7 +55,7 @@ impl Simulation {
             operation.read_at = is_read.then_some(applied);
         }
         if let Some(handler) = self.world.members.process_mut(member).worker.replies.remove(&local_id) {
-            let _ = handler.send(answer);
+            let _ = handler.send(answer.map_err(make_distinct));
             self.frontend().run_handlers(member);
         }
     }
@@ -93,5 +93,15 @@ impl Simulation {
             self.liveness.check_silence(&mut self.world.view(), op, member, invoked);
         }
         self.on_reply(op, Outcome::Unknown);
+    }
+}
+
+/// As in etcd, a late write has the same text whether or not it can still be applied. The checker is stricter if
+/// it can tell them apart.
+fn make_distinct(error: RequestError) -> RequestError {
+    if matches!(error, RequestError::OutcomeUnknown { .. }) {
+        RequestError::outcome_unknown(true)
+    } else {
+        error
     }
 }

@@ -116,7 +116,9 @@ pub fn is_significant(message: &Message) -> bool {
         Message::Raft(
             RaftMessage::Heartbeat { .. }
             | RaftMessage::HeartbeatReply { .. }
-            | RaftMessage::Priority(_)
+            | RaftMessage::Fitness(_)
+            | RaftMessage::Ping
+            | RaftMessage::Pong
             | RaftMessage::PreVoteReply { .. },
         ) => false,
         _ => true,

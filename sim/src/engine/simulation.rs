@@ -389,7 +389,10 @@ impl Simulation {
     fn on_job(&mut self, member: usize, job: Job) {
         let world = &mut self.world;
         match job {
-            Job::Dial => world.on_dial(member),
+            Job::Dial => {
+                world.measure_disk(member);
+                world.on_dial(member);
+            }
             Job::PeerClosed { peer } => world.on_peer_closed(member, peer),
             Job::RequestPlace { of } => self.on_place_request(member, of),
             Job::GiveUpJoining => world.on_give_up_joining(member),

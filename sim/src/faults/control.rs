@@ -179,7 +179,7 @@ impl Control<'_> {
         let open = process.pending.values().filter(|pending| !pending.cancelled);
         for op in open.filter_map(|pending| pending.op) {
             if crate::faults::operator::is_op(op) {
-                self.operator.on_answer(self.world, op, Err(RequestError::outcome_unknown()));
+                self.operator.on_answer(self.world, op, Err(RequestError::outcome_unknown(false)));
             } else if crate::checks::maintenance::is_op(op) {
                 self.maintenance.on_answer(self.world, Err(RequestError::Stopped));
             }

@@ -171,7 +171,7 @@ impl Simulation {
                 self.old_copies.begin(control!(self), item, member, down_ms * MILLISECOND)
             }
             Fault::Inspect { member } => inspect(&mut world.view(), member),
-            Fault::Tiny => {}
+            Fault::Tiny | Fault::Ill { .. } => {}
             Fault::AutoJoin { arrival, voter } => self.arrivals.on_fault(control!(self), arrival, voter),
             Fault::Scenario(_) => self.scenarios.on_step(control!(self), item, Step::Begin),
             Fault::Reconfigure(change) => self.operator.order(world, change),

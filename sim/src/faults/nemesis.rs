@@ -6,7 +6,7 @@ use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::schedule::{Change, Directory, Fault, Schedule, ScheduledFault, SlowReturn};
 use crate::faults::snapshots::RECEIVER_PHASES;
-use crate::faults::{auto_join, lost_quorum, lost_states, old_copy, operator, scenarios};
+use crate::faults::{auto_join, illness, lost_quorum, lost_states, old_copy, operator, scenarios};
 use crate::member::start;
 
 const CHAOS_BEGIN_MS: u64 = 2_000;
@@ -126,6 +126,7 @@ pub fn schedule(seed: u64) -> Schedule {
         times: rng.between(3, 30),
     });
     auto_join::draw(&mut schedule);
+    illness::draw(&mut schedule);
     schedule.faults.sort_by_key(|item| item.at_ms);
     schedule
 }

@@ -132,6 +132,23 @@ pub enum Fault {
     OldCopy { member: usize, down_ms: u64 },
     /// One member receives no messages for `lag_ms`. Then all other members die and lose their state stores.
     LoseStates { spared: usize, lag_ms: u64, down_ms: u64 },
+    /// The leader (`leads`) or a follower has lasting trouble. Only for [`Schedule::standing_cut`].
+    Ill { illness: Illness, leads: bool },
+}
+
+/// The trouble of [`Fault::Ill`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
+pub enum Illness {
+    #[display("another program has filled its disk")]
+    FullDisk,
+    #[display("its state half hangs")]
+    StalledApply,
+    #[display("its connections for entries are dead, while heartbeats pass")]
+    DeadConnection,
+    #[display("all messages to it are lost")]
+    Deaf,
+    #[display("all messages from it are lost")]
+    Mute,
 }
 
 /// The processes of [`Fault::AutoJoin`]. A disk is lost only if a quorum remains.
@@ -263,6 +280,7 @@ fault_classes! {
     Mislay in Fault: "the member refused to start, or asked for another state",
     OldCopy in Fault: "the other members rejected a process on the copy",
     LoseStates in Fault: "all members without a state had a longer log than the spared one",
+    Ill in Fault: "the other members were a healthy majority",
     /// A member missed the last writes and restarted after clients had stopped.
     LateReturn: "the missing entries were released everywhere, so the member received a snapshot",
     /// A member with a slow link caught up while clients continued to write.
@@ -371,8 +389,8 @@ pub struct Schedule {
     pub members: usize,
     /// All faults end at this time.
     pub chaos_end_ms: u64,
-    /// A network cut after the other faults have ended. The connected members must stay available until it is
-    /// healed, too.
+    /// A network cut or an illness after the other faults have ended. The healthy and connected members must stay
+    /// available until it is healed, too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standing_cut: Option<Fault>,
     /// A member that misses the last writes and restarts after clients have stopped, when the entries that it
@@ -479,6 +497,9 @@ impl Schedule {
         }
         if !self.steps.is_empty() && !self.scripted {
             return Err("client steps need a run that is `scripted`".into());
+        }
+        if self.faults.iter().any(|item| matches!(item.fault, Fault::Ill { .. })) {
+            return Err("the fault `Ill` must be the `standing_cut` of the run".into());
         }
         let faults = || self.faults.iter().map(|item| &item.fault).chain(&self.standing_cut);
         if let Some(fault) = faults().find(|fault| fault.drift_ppm() > DRIFT_PPM_MAX) {

@@ -43,13 +43,7 @@ impl World {
         if from != to && is_open(from) && is_open(to) && self.members.knows_address(from, to) {
             let own = &self.members.process(from).connections;
             let (id, peer_urls) = (self.members[to].id, own.addresses.own_urls());
-            let hello = Hello {
-                from: own.identity.clone(),
-                to: id,
-                channel: Channel::Control,
-                peer_urls,
-                time: None,
-            };
+            let hello = Hello { from: own.identity.clone(), to: id, channel: Channel::Control, peer_urls };
             self.greet(from, to, Greeting::Hello, &Bytes::from(hello.opening()));
         }
     }

@@ -5,7 +5,7 @@ use crate::checks::situations::Situation;
 use crate::clients::{effect::Hold, worker::Worker};
 use crate::engine::clock::{MemberClock, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
-use crate::faults::schedule::FaultClass;
+use crate::faults::schedule::{FaultClass, Illness};
 use crate::member::connections::Connections;
 use crate::member::store::SimStore;
 use quorate_checker::history::OpId;
@@ -68,6 +68,7 @@ pub struct Member {
     /// Since when the member has run without interruption.
     pub running_since: Option<Nanos>,
     pub faults: HostFaults,
+    pub measures_disk: bool,
     /// Extra time for the next sync.
     pub stall: Nanos,
     /// The disk was replaced by an empty one. Members that know that this member ran reject it.
@@ -93,6 +94,7 @@ pub struct HostFaults {
     /// Active faults that slow the disk: index of the fault, and the maximum delay of a sync.
     pub slow: Vec<(usize, Nanos)>,
     pub full: u32,
+    pub illness: Option<Illness>,
     /// Active faults that slow the CPU: index of the fault, and the delay of every turn.
     pub turn_delays: Vec<(usize, Nanos)>,
     pub fail_next_sync: Option<Nanos>,

@@ -5,7 +5,7 @@ use crate::engine::event::Phase;
 use crate::engine::network::{Content, Greeting, Packet, Transmission, is_significant};
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
-use crate::faults::schedule::FaultClass;
+use crate::faults::schedule::{FaultClass, Illness};
 use crate::member::members::index_of;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
 use quorate_core::member::LogInput;
@@ -101,7 +101,9 @@ impl Simulation {
         {
             world.fault_counters.mattered(FaultClass::Tiny);
         }
-        if self.leader_faults.on_message(world, member, &envelope)
+        let is_dead = |end: usize| world.members[end].faults.illness == Some(Illness::DeadConnection);
+        if (envelope.message.is_bulk() && (is_dead(member) || is_dead(to)))
+            || self.leader_faults.on_message(world, member, &envelope)
             || self.scenarios.on_message(world, member, to, &envelope)
         {
             return;

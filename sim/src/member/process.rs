@@ -10,7 +10,7 @@ use crate::engine::event::Job;
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::faults::control::control;
-use crate::faults::schedule::FaultClass;
+use crate::faults::schedule::{FaultClass, Illness};
 use crate::member::host::Half;
 use crate::member::members::index_of;
 use crate::recording::text::about;
@@ -81,9 +81,7 @@ impl Simulation {
             self.world.trace.record(|recording| recording.add_input(&input));
             match &input {
                 LogInput::Wal(WalDone::Durable(number)) => process.reported = process.reported.max(*number),
-                LogInput::State(ToLogHalf::Applied { stored_bytes, .. }) => {
-                    process.stored_bytes = *stored_bytes
-                }
+                LogInput::State(ToLogHalf::Applied { size, .. }) => process.stored_bytes = size.stored_bytes,
                 LogInput::Client(request) => {
                     process.check_growth(request, self.world.parameters.member.quota_bytes)
                 }
@@ -141,6 +139,9 @@ impl Simulation {
 
     /// One turn of the state half's thread. Its effects are visible only after the time that the turn takes.
     pub fn take_state_turn(&mut self, member: usize) {
+        if self.world.members[member].faults.illness == Some(Illness::StalledApply) {
+            return self.world.plan(member, self.world.parameters.heartbeat, Job::RunState);
+        }
         let is_sound = self.memory_rot.is_comparable(&self.world.members, member);
         let [begun, now] = self.world.begin_turn(member);
         let host = &mut self.world.members[member];
@@ -329,6 +330,8 @@ impl Simulation {
             | MemberEvent::HandingOver { .. }
             | MemberEvent::Compacting(_)
             | MemberEvent::DiskAlarm { .. }
+            | MemberEvent::DiskShortage(_)
+            | MemberEvent::GivingUp(_)
             | MemberEvent::DiskExhausted(_)
             | MemberEvent::FeatureLevelReached(_) => {}
         }

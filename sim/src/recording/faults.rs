@@ -83,6 +83,9 @@ fn describe(fault: &Fault, name: Lane) -> String {
             format!("{name} will be killed, and its state store will lose its newest sync")
         }
         Fault::Stutter { gap_us, .. } => format!("up to {gap_us} µs pass between two effects of {name}"),
+        Fault::Ill { illness, leads } => {
+            format!("{} is ill: {illness}", if leads { "the leader" } else { "a follower" })
+        }
         Fault::Tiny => "windows, batches and segments are tiny in this run".into(),
         Fault::Wipe { .. } => format!("{name} is killed and restarts with an empty disk"),
         Fault::Shortage { .. } => format!("{name} is killed, and then cannot open some files"),

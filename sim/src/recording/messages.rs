@@ -70,9 +70,11 @@ impl Recording {
             RaftMessage::Append { entries, .. } if entries.is_empty() => Topic::Heartbeat,
             RaftMessage::Append { .. } => Topic::Append,
             RaftMessage::Appended { .. } | RaftMessage::AppendRejected { .. } => Topic::Acknowledgement,
-            RaftMessage::Heartbeat { .. } | RaftMessage::HeartbeatReply { .. } | RaftMessage::Priority(_) => {
-                Topic::Heartbeat
-            }
+            RaftMessage::Heartbeat { .. }
+            | RaftMessage::HeartbeatReply { .. }
+            | RaftMessage::Fitness(_)
+            | RaftMessage::Ping
+            | RaftMessage::Pong => Topic::Heartbeat,
             _ => Topic::Election,
         };
         let text: Text = match message {
@@ -104,7 +106,9 @@ impl Recording {
                 format!("heartbeat of term {term}, round {round}, commit index {commit}").into()
             }
             RaftMessage::HeartbeatReply { round } => format!("answers the heartbeat of round {round}").into(),
-            RaftMessage::Priority(priority) => format!("reports the priority {priority}").into(),
+            RaftMessage::Fitness(_) => "reports its fitness to lead".into(),
+            RaftMessage::Ping => "pings".into(),
+            RaftMessage::Pong => "answers a ping".into(),
             RaftMessage::TimeoutNow => about!([term], "hands over the leadership of term {term}"),
         };
         (topic, text)

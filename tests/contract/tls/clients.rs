@@ -221,7 +221,7 @@ async fn clients_that_offer_only_tls_1_0_or_1_1_are_rejected_and_logged() -> Res
 async fn members_on_the_client_port_are_rejected() -> Result<()> {
     let secured = Secured::mutual(SERVER, Authority::new()?, &[]).await?;
     let member = Caller::new(&secured.authority, &secured.authority.issue("peer")?, "http/1.1")?;
-    read_until_closed(member.send(&secured.address, b"QUORATE\n\x05\0\0\0abcd\x01hello").await?).await?;
+    read_until_closed(member.send(&secured.address, b"GET /quorate/peer HTTP/1.1\r\n\r\n").await?).await?;
     let reasons = [NOT_LOGGED, "received a connection of a member, but this endpoint is for clients"];
     wait_rejected(&secured.cluster, CLIENT_REJECTED, reasons, "").await?;
     secured.put().await

@@ -4,14 +4,13 @@ use harness::{fixture::Fixture, load::Until, namespace::Namespace, prelude::*, r
 use std::{cell::Cell, path::Path};
 
 const MIB: usize = 1 << 20;
-const NO_SPACE: &str = "No space left on device";
 const FULL: &str = "etcdserver: mvcc: database space exceeded";
 /// Size of a disk in MiB that no test fills.
 const ROOMY: u64 = 1_024;
 
 /// Mounts a disk, and lets the next start of a member use a data directory on it. Also returns the mount point.
 fn small_disk(fixture: &mut Fixture, member: usize, mebibytes: u64) -> Result<(Namespace, String)> {
-    let folder = fixture.path("small");
+    let folder = fixture.path(&format!("small-{member}"));
     let disk = Namespace::small_disk(folder.as_ref(), mebibytes)?;
     fixture.members[member].set("--data-dir", &format!("{folder}/data"));
     fixture.members[member].wrapper = disk.enter();
@@ -105,9 +104,9 @@ async fn a_disk_that_is_full_of_keys_has_room_to_delete_all_of_them() -> Result<
 }
 
 #[tokio::test]
-async fn the_follower_with_the_smallest_disk_stops_the_puts() -> Result<()> {
+async fn puts_stop_once_no_majority_has_room() -> Result<()> {
     let mut fixture = Fixture::prepare(3, &[])?;
-    let _disk = small_disk(&mut fixture, 2, 600)?;
+    let _disks = [small_disk(&mut fixture, 1, 600)?, small_disk(&mut fixture, 2, 600)?];
     fixture.start_all().await?;
     fixture.move_leader(0).await?;
     fixture.check_unharmed(&[2]).await?;
@@ -181,28 +180,4 @@ async fn a_member_starts_and_serves_on_a_disk_of_96_mib() -> Result<()> {
         fixture.member().kill()?;
     }
     Ok(())
-}
-
-#[tokio::test]
-async fn a_snapshot_that_fills_the_disk_is_retried_once_there_is_space() -> Result<()> {
-    /// Longer than a leader keeps log entries for an unreachable member.
-    const ABSENT: Duration = Duration::from_secs(12);
-    /// Copies the state and the key from `$0` to the disk `$1`, and leaves room for a part of the snapshot.
-    const MOVE: &str = r#"mkdir -p "$1/data/member" && cp -a "$0"/member/[ks]* "$1/data/member" &&
-        mount -o remount,size=$(($(du -sm "$1" | cut -f1) + 12))m "$1""#;
-    let mut fixture = Fixture::start(3, &["--snapshot-count=10", "--snapshot-catchup-entries=5"]).await?;
-    fixture.put_many(0, 30, MIB).await?;
-    fixture.members[2].kill()?;
-    let ((disk, folder), old) = (small_disk(&mut fixture, 2, ROOMY)?, fixture.path("m3"));
-    disk.run(&["sh", "-c", MOVE, &old, &folder])?;
-    fixture.members[2].set("--wal-dir", &format!("{old}/member/wal"));
-    fixture.put_many(0, 50, 1_000).await?;
-    tokio::time::sleep(ABSENT).await;
-    fixture.put_many(0, 50, 1_000).await?;
-    fixture.members[2].spawn()?;
-    fixture.members[2].wait_logged(&["could not store a database snapshot", NO_SPACE]).await?;
-    disk.resize(Path::new(&folder), ROOMY)?;
-    fixture.members[2].wait_logged(&["applied database snapshot"]).await?;
-    fixture.members[2].wait_ready().await?;
-    fixture.check_unharmed(&[0, 1, 2]).await
 }

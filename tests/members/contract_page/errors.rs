@@ -60,7 +60,7 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
     // Only `core` can name these two variants as values.
     let of_outcomes = [
         (RequestError::timed_out(), "without_a_leader_proposals_wait_five_election_timeouts"),
-        (RequestError::outcome_unknown(), "a_proposal_pending_at_step_down_ends_as_unknown"),
+        (RequestError::outcome_unknown(true), "a_proposal_pending_at_step_down_ends_as_unknown"),
     ]
     .map(|(error, test)| (error.into(), vec![test, "every_request_error_has_its_code_and_text"]));
     let of_users = errors! { AuthError []

@@ -13,7 +13,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The start of a TLS 1.2 handshake: a record with a ClientHello.
 const TLS_HELLO: &[u8] = b"\x16\x03\x01\x00\xc8\x01\x00\x00\xc4\x03\x03 thirty-two bytes of randomness..";
 const NO_TLS: &str = "received a TLS handshake, but this endpoint does not use TLS";
-const PEER_MAGIC: &[u8] = b"QUORATE\n";
+const PEER_MAGIC: &[u8] = b"GET /quorate/peer HTTP/1.1\r\nUpgrade: quorate\r\n\r\nQUORATE\n";
 /// etcd's default for `--max-request-bytes`, and the larger size that its gRPC server receives.
 const MAX_REQUEST_BYTES: usize = 3 << 19;
 const RECEIVED_BYTES: usize = MAX_REQUEST_BYTES + (512 << 10);
@@ -80,7 +80,7 @@ async fn random_data_on_the_peer_port_is_rejected_without_harm() -> Result<()> {
     for (bytes, reason) in [
         (&noise(100_000)[..], "received unknown data instead of the protocol between members"),
         (TLS_HELLO, NO_TLS),
-        (b"GET /members HTTP/1.1\r\n\r\n", "received an HTTP request, but this endpoint is for members only"),
+        (b"GET /health HTTP/1.1\r\n\r\n", "received an HTTP request, but this endpoint is for members only"),
         (&PEER_MAGIC[..5], "connection closed"),
         (&[PEER_MAGIC, &[0xff; 64]].concat(), "is over the limit of"),
         (&[PEER_MAGIC, b"\x05\0\0\0abcd\x01zzzz"].concat(), "checksum mismatch"),

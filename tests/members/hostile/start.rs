@@ -5,7 +5,14 @@ use harness::{
     fixture::{Fixture, after_shell},
     prelude::*,
 };
-use std::{fs, net::TcpListener, os::unix::fs::PermissionsExt, path::Path, process::Command};
+use std::{
+    ffi::OsStr,
+    fs,
+    net::TcpListener,
+    os::unix::{ffi::OsStrExt as _, fs::PermissionsExt},
+    path::Path,
+    process::Command,
+};
 
 /// Starts a member that must exit with this code, and with an error that contains every part.
 async fn must_exit(member: &mut Member, code: i32, parts: &[&str]) -> Result<()> {
@@ -25,6 +32,28 @@ fn drop_privileges(member: &mut Member) {
     if nix::unistd::geteuid().is_root() {
         member.wrapper = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"].map(String::from).into();
     }
+}
+
+#[tokio::test]
+async fn files_and_folders_of_other_programs_do_not_stop_a_start() -> Result<()> {
+    let mut fixture = Fixture::start(1, &[]).await?;
+    fixture.put_many(0, 20, 1_000).await?;
+    fixture.member().stop().await?;
+    let mut folders = vec![fixture.member().data_dir.clone()];
+    while let Some(folder) = folders.pop() {
+        folders
+            .extend(fs::read_dir(&folder)?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()));
+        for name in ["@eaDir", ".snapshot", "lost+found", "old.jnl"] {
+            fs::create_dir(folder.join(name))?;
+        }
+        for name in [&b".DS_Store"[..], b".nfs0001", b"._0.jnl", b"vim.swp", b"\xff"] {
+            fs::write(folder.join(OsStr::from_bytes(name)), "stray")?;
+        }
+    }
+    fixture.member().check_data()?;
+    fixture.start_unharmed(0).await?;
+    assert!(!fixture.member().log_text()?.contains("lost its state"));
+    fixture.restart_unharmed(0).await
 }
 
 #[tokio::test]

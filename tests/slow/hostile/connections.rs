@@ -70,7 +70,8 @@ async fn idle_connections_leave_enough_file_descriptors_for_the_member() -> Resu
     fixture.put_many(0, 100, 100).await?;
     fixture.compact_all().await?;
     fixture.check_unharmed(&[0]).await?;
-    assert_contains(&member.log_text()?, &["too many client connections", UNIDENTIFIED]);
+    member.wait_logged(&["too many client connections"]).await?;
+    member.wait_logged(&[UNIDENTIFIED]).await?;
     drop(held);
     fixture.check_unharmed(&[0]).await
 }

@@ -42,7 +42,7 @@ impl Passwords {
     ) -> Result<String, RequestError> {
         let cost = self.limits.options.bcrypt_cost;
         self.run_queued(connection, move || {
-            bcrypt::hash(password, cost).map_err(|_| RequestError::outcome_unknown())
+            bcrypt::hash(password, cost).map_err(|_| RequestError::outcome_unknown(false))
         })
         .await?
     }

@@ -10,7 +10,7 @@ use crate::{
     backend::{Backend, Context},
     load::ranking::Measure,
     observations::{
-        json::{HexId, now_ms, unix_ms},
+        json::{HexId, milliseconds, now_ms, unix_ms},
         reports::{AuthVersion, Gathered, Report},
         symptoms::Symptoms,
     },
@@ -200,7 +200,11 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
 
 fn symptoms<B: Backend>(service: &Service<B>, quota_bytes: i64) -> Symptoms {
     let (view, load) = (service.backend.current(), service.server.load());
+    let raft = service.backend.status().raft;
     Symptoms {
+        shortage: raft.shortage,
+        trouble: raft.trouble,
+        log_blocked_ms: service.server.log_control().map_or(0, |log| milliseconds((log.blocked_for)())),
         busiest_client: load.busiest_client(Measure::Requests, view.auth()),
         busiest_writer: load.busiest_client(Measure::Written, view.auth()),
         ..service.server.observations().symptoms(quota_bytes)

@@ -1,6 +1,7 @@
 //! Whether the cluster keeps its quorum if an operator stops a member.
 
 use crate::observations::{json::HexId, reports::Gathered};
+use quorate_core::consensus::ShortageKind;
 use quorate_core::types::{MemberId, entry::Configuration};
 use serde::Serialize;
 
@@ -84,6 +85,11 @@ impl Health<'_> {
         match self.reports.get(&member) {
             None | Some(Err(_)) => Some("does not answer"),
             Some(Ok(report)) if report.is_diverged => Some("is being repaired"),
+            Some(Ok(report))
+                if report.symptoms.shortage.is_some_and(|of| of.kind >= ShortageKind::BelowReserve) =>
+            {
+                Some("has a nearly full disk")
+            }
             Some(Ok(report)) if report.symptoms.disk_hangs() => Some("has a disk that hangs"),
             Some(Ok(report)) if report.leader != Some(HexId(leader)) => Some("does not follow the leader"),
             Some(Ok(report)) => (commit_index.saturating_sub(report.applied_index) > LAG_ENTRIES_MAX)

@@ -30,10 +30,14 @@ pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
         availability::no_leader(evidence),
         availability::members_down(evidence),
         availability::members_unstarted(evidence),
+        capacity::disks(evidence, true),
         availability::diverged(evidence),
         speed::slow_disks(evidence),
         availability::disconnected(evidence),
+        availability::one_way(evidence),
+        availability::lost_entries(evidence),
         speed::slow_links(evidence),
+        speed::stalled_apply(evidence),
     ];
     let mut findings: Vec<Finding> = checks.into_iter().flatten().collect();
     let explains_waits =
@@ -46,6 +50,8 @@ pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
         findings.extend(speed::slow_requests(evidence));
     }
     findings.extend(capacity::quota(evidence));
+    findings.extend(capacity::disks(evidence, false));
+    findings.extend(speed::blocked_logs(evidence));
     findings.extend(capacity::certificates(evidence));
     findings.sort_by_key(|found| Reverse(found.level));
 

@@ -3,7 +3,7 @@
 use super::{TimedEvent, json::HexId, samples::Sample, symptoms::Symptoms};
 use crate::load::ranking::Ranking;
 use futures::future::BoxFuture;
-use quorate_core::{kv::auth::Auth, types::MemberId};
+use quorate_core::{consensus::DiskShortage, kv::auth::Auth, types::MemberId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{
@@ -76,6 +76,11 @@ impl Report {
             }
         }
         self
+    }
+
+    /// Whether the member cannot follow its leader for lack of disk space.
+    pub fn stays_behind(&self) -> bool {
+        self.symptoms.shortage.is_some_and(DiskShortage::stops_member)
     }
 
     /// The fields that every user may see: the symptoms name clients.

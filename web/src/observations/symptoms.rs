@@ -4,6 +4,7 @@ use super::{
     json::HexId,
     samples::{Reading, Samples, round_trip_ms},
 };
+use quorate_core::consensus::{DiskShortage, Trouble};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -47,6 +48,12 @@ pub(crate) struct Symptoms {
     /// Seconds until the data reaches the quota, if it grows steadily.
     pub full_in_s: Option<f64>,
     pub certificate: Option<ExpiringCertificate>,
+    pub shortage: Option<DiskShortage>,
+    pub trouble: Option<Trouble>,
+    /// The peers to which this member cannot connect, with the reasons.
+    pub dial_errors: Vec<(HexId, String)>,
+    /// The current write to an output of the log has lasted for this time.
+    pub log_blocked_ms: u64,
     /// A client with its requests per second. Only root may see it.
     pub busiest_client: Option<(String, f64)>,
     /// A client with its written bytes per second. Only root may see it.

@@ -330,7 +330,11 @@ async fn users_without_a_password_can_never_receive_one() {
 #[actix_rt::test]
 async fn only_root_may_change_the_log_level() {
     let secured = Secured::new(LONG).await;
-    secured.server_context.control_log(LogControl { level: || "info", set_level: |_| Ok(()) });
+    secured.server_context.control_log(LogControl {
+        level: || "info",
+        set_level: |_| Ok(()),
+        blocked_for: Default::default,
+    });
     let app = App::new().configure(configure_http(secured.local.clone(), &secured.server_context));
     let app = test::init_service(app).await;
     let mut statuses = Vec::new();

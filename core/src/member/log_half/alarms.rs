@@ -12,7 +12,7 @@ impl LogHalf {
     pub(super) fn raise_no_space(&mut self, now: Now, quota_bytes: u64, out: &mut Vec<LogEffect>) {
         if !self.alarms.own_quota && self.raising.is_none() {
             out.push(LogEffect::Event(MemberEvent::QuotaExceeded {
-                stored_bytes: self.disk.stored_bytes,
+                stored_bytes: self.disk.size.stored_bytes,
                 quota_bytes,
             }));
             let request = self.next_request();

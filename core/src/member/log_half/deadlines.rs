@@ -74,10 +74,7 @@ impl LogHalf {
         });
         let mut expired = self.consensus.expire_waiters(|deadline| due.is_over(deadline, now));
         expired.sort_unstable_by_key(|(request, ..)| *request);
-        for (request, waiter, withdrawn) in expired {
-            // A withdrawn request will never be in a log. The outcome of any other is known to the leader
-            // only.
-            let error = if withdrawn { RequestError::TimedOut } else { RequestError::OutcomeUnknown };
+        for (request, waiter, error) in expired {
             self.reject(request, Some(waiter), error, out);
         }
     }

@@ -2,92 +2,102 @@
 
 use super::LogHalf;
 use crate::command::{Alarm, AlarmChange, AlarmKind, Command, RequestError, decode_command, growth_bytes};
-use crate::consensus::{Entry, Envelope, Message, Payload, RaftMessage, SnapshotMessage};
+use crate::consensus::{
+    DiskShortage, Entry, Envelope, Message, Payload, RaftMessage, ShortageKind, SnapshotMessage,
+};
 use crate::member::disk::DiskSpace;
 use crate::member::io::{LogEffect, MemberEvent, ToStateHalf};
 use crate::types::Now;
 use alloc::vec::Vec;
-use core::time::Duration;
-
-/// A follower raises no alarm for this time after it has found its first leader, after each message with a
-/// snapshot, and after each dropped append. Meanwhile puts do not reach its disk, and it could not apply the
-/// alarm to clear it later.
-pub(super) const SNAPSHOT_TIME: Duration = Duration::from_secs(2);
-/// Size of the puts in one append that a follower accepts on a nearly full disk. The last puts before the
-/// alarm must pass, because the deletes come after them.
-const LAST_PUTS_BYTES: usize = 64 << 10;
 
 impl LogHalf {
     pub(super) fn on_disk(&mut self, now: Now, space: DiskSpace, out: &mut Vec<LogEffect>) {
         let was_exhausted = self.disk.is_exhausted();
         self.disk.measure(now.monotonic, space);
+        self.consensus.set_room(self.disk.judge(0));
         let is_exhausted = self.disk.is_exhausted();
         if is_exhausted != was_exhausted {
             out.push(LogEffect::Event(MemberEvent::DiskExhausted(is_exhausted)));
             out.push(LogEffect::State(ToStateHalf::HoldRows(is_exhausted)));
         }
-        if self.disk.headroom(0).is_low() {
-            self.consensus.decline_leadership();
+        let severe =
+            |shortage: Option<DiskShortage>| shortage.filter(|of| of.kind >= ShortageKind::BelowReserve);
+        let before = severe(core::mem::replace(&mut self.shortage, self.disk.shortage()));
+        let after = severe(self.shortage);
+        if before.map(|of| of.kind) != after.map(|of| of.kind) {
+            out.push(LogEffect::Event(MemberEvent::DiskShortage(after)));
+            out.push(LogEffect::State(ToStateHalf::SaveSpace(after.is_some())));
         }
         let log_bytes = self.disk.log_bytes();
         self.consensus.shorten_log(log_bytes);
         if log_bytes.is_some() {
             out.push(LogEffect::State(ToStateHalf::SyncThrough(self.applied)));
         }
-        self.change_disk_alarm(now, 0, out);
+        self.change_disk_alarm(now, out);
     }
 
-    /// Rejects a command of this size that adds data, if the disk of any member is low. Applying would reject
-    /// the command, too, but only after every member has written it to its WAL.
+    /// Rejects a command of this size that adds data, if no quorum has room. Applying would reject the
+    /// command, too, but only after every member has written it to its WAL.
     pub(super) fn check_disk(
         &mut self,
         now: Now,
         bytes: usize,
         out: &mut Vec<LogEffect>,
     ) -> Result<(), RequestError> {
-        if self.disk.headroom(bytes).is_low() {
-            self.change_disk_alarm(now, bytes, out);
-        } else if !self.alarms.any_disk {
+        self.consensus.set_room(self.disk.judge(bytes));
+        if self.consensus.voter_without_room().is_some() {
+            self.change_disk_alarm(now, out);
+        } else if self.alarms.disk.is_none() {
             return Ok(());
         }
         Err(RequestError::NoSpace)
     }
 
-    /// Whether the disk has room for a message. The leader repeats a dropped append, as after a loss in the
-    /// network.
-    pub(super) fn admit_to_disk(&mut self, now: Now, envelope: &Envelope) -> bool {
+    /// Drops a message for which the disk has no room. Its sender repeats it, as after a loss in the network.
+    pub(super) fn admit_to_disk(
+        &mut self,
+        now: Now,
+        mut envelope: Envelope,
+        out: &mut Vec<LogEffect>,
+    ) -> Option<Envelope> {
         match &envelope.message {
-            Message::Raft(RaftMessage::Append { entries, .. })
-                if self.disk.is_critical()
-                    && entries.iter().map(put_bytes).sum::<usize>() > LAST_PUTS_BYTES =>
+            Message::Raft(RaftMessage::Append { previous, entries, commit, .. })
+                if !self
+                    .disk
+                    .admits_puts(previous.index < *commit, || entries.iter().map(put_bytes).sum()) =>
             {
-                self.may_raise_at = now.monotonic + SNAPSHOT_TIME;
-                return false;
+                return None;
             }
-            Message::Snapshot(SnapshotMessage::Offer(_) | SnapshotMessage::Chunk { .. }) => {
-                self.may_raise_at = now.monotonic + SNAPSHOT_TIME;
+            Message::Snapshot(SnapshotMessage::Offer(offer))
+                if offer.last.index >= self.applied
+                    && !self.disk.admits_snapshot(now.monotonic, offer.id, offer.bytes) =>
+            {
+                self.consensus.decline_leadership();
+                out.push(LogEffect::State(ToStateHalf::DropUnfinished));
+                return None;
+            }
+            // The state half then deletes the rows that it has received.
+            &Message::Snapshot(SnapshotMessage::Chunk { snapshot, .. }) if !self.disk.admits_chunk() => {
+                envelope.message = SnapshotMessage::Gone { snapshot }.into();
             }
             _ => {}
         }
         self.disk.add(envelope.bytes());
-        true
+        Some(envelope)
     }
 
-    fn change_disk_alarm(&mut self, now: Now, more_bytes: usize, out: &mut Vec<LogEffect>) {
-        let is_raised = self.alarms.own_disk;
-        let may_raise = || {
-            let leads = self.consensus.status().leader == Some(self.member);
-            !self.alarms.own_quota && (leads || now.monotonic >= self.may_raise_at)
-        };
-        if !self.is_open || self.is_stopping || !(is_raised || may_raise()) {
+    /// Only the leader knows the room of all voters, so only it raises and clears the alarm.
+    fn change_disk_alarm(&mut self, now: Now, out: &mut Vec<LogEffect>) {
+        let is_redundant = self.alarms.any_quota && self.alarms.disk.is_none();
+        if self.consensus.term_start().is_none() || self.is_stopping || is_redundant {
             return;
         }
-        let Some(due) = self.disk.take_due(now.monotonic, is_raised, more_bytes) else { return };
+        let short = self.consensus.voter_without_room();
+        let Some(due) = self.disk_alarm.take_due(now.monotonic, self.alarms.disk, short) else { return };
         if !due.is_retry {
-            let headroom = self.disk.headroom(more_bytes);
-            out.push(LogEffect::Event(MemberEvent::DiskAlarm { active: due.active, headroom }));
+            out.push(LogEffect::Event(MemberEvent::DiskAlarm { active: due.active, member: due.member }));
         }
-        let alarm = Alarm { member: self.member, kind: AlarmKind::DiskFull };
+        let alarm = Alarm { member: due.member, kind: AlarmKind::DiskFull };
         let request = self.next_request();
         self.propose_own(now, request, &Command::Alarm(AlarmChange { alarm, active: due.active }), out);
     }

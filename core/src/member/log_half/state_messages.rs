@@ -9,12 +9,12 @@ use alloc::vec::Vec;
 impl LogHalf {
     pub(super) fn on_state_half(&mut self, now: Now, message: ToLogHalf, out: &mut Vec<LogEffect>) {
         match message {
-            ToLogHalf::Applied { index, revision, compacted, stored_bytes, deletion_bytes, alarms } => {
+            ToLogHalf::Applied { index, revision, compacted, size, alarms } => {
                 self.applied = index;
                 (self.revision, self.compacted) = (revision, compacted);
-                (self.disk.stored_bytes, self.disk.deletion_bytes) = (stored_bytes, deletion_bytes);
+                self.disk.size = size;
                 self.alarms = alarms;
-                self.consensus.note_state_bytes(stored_bytes);
+                self.consensus.note_state_bytes(size.stored_bytes);
                 self.step_consensus(now, ConsensusInput::Applied(index), out);
                 self.on_applied_for_leases(now);
                 self.announce_level(now, out);

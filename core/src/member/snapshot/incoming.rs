@@ -406,6 +406,14 @@ impl<R: StateReader> Incoming<R> {
         }
     }
 
+    /// Removes the rows of an earlier incarnation or of a silent sender, without waiting for their time limit.
+    pub fn drop_unfinished(&mut self, now: Monotonic, out: &mut Vec<StateEffect<R>>) {
+        if !self.is_busy(now) && (self.transfer.take().is_some() || self.leftover_until != Monotonic::NEVER) {
+            self.leftover_until = Monotonic::NEVER;
+            self.forget(out);
+        }
+    }
+
     /// Removes the received rows, because no sender will offer this snapshot again.
     fn forget(&self, out: &mut Vec<StateEffect<R>>) {
         out.push(StateEffect::Store(StoreWork::DropState { state: self.next() }));

@@ -140,7 +140,7 @@ impl<R: StateReader> StateHalf<R> {
         // The diverged state may have produced wrong results for these requests.
         let pending_replies = core::mem::take(&mut self.pending_replies);
         out.extend(pending_replies.into_values().map(|PendingReply { local_id, timeline, .. }| {
-            StateEffect::Reply(local_id, Err(RequestError::OutcomeUnknown), timeline)
+            StateEffect::Reply(local_id, Err(RequestError::OutcomeUnknown { leader_failed: false }), timeline)
         }));
         self.ask_for_state(now, out);
     }

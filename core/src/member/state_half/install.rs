@@ -60,6 +60,7 @@ impl<R: StateReader> StateHalf<R> {
                 SnapshotMessage::Lost { .. } => unreachable!("the log half turns this message into `Want`"),
             },
             ToStateHalf::Install { last, write } => self.incoming.on_install(last, write),
+            ToStateHalf::DropUnfinished => self.incoming.drop_unfinished(now, out),
             ToStateHalf::NotInstalled => self.incoming.on_not_installed(out),
             ToStateHalf::Apply { .. }
             | ToStateHalf::Serve { .. }
@@ -67,6 +68,7 @@ impl<R: StateReader> StateHalf<R> {
             | ToStateHalf::Durable { .. }
             | ToStateHalf::SyncThrough(_)
             | ToStateHalf::HoldRows(_)
+            | ToStateHalf::SaveSpace(_)
             | ToStateHalf::Digest { .. } => {
                 unreachable!("not a snapshot message")
             }
@@ -144,7 +146,7 @@ impl<R: StateReader> StateHalf<R> {
         self.pending_replies.retain(|sequence, pending| {
             let keeps = kept.contains(sequence);
             if !keeps {
-                let error = Err(RequestError::OutcomeUnknown);
+                let error = Err(RequestError::OutcomeUnknown { leader_failed: false });
                 out.push(StateEffect::Reply(pending.local_id, error, pending.timeline));
             }
             keeps

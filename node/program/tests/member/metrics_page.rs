@@ -29,7 +29,7 @@ const SECTIONS: [(&str, &str); 8] = [
     ("Disk and peers", "disk_ network_ snap_ wal_ open_read"),
     ("Snapshots and state checks", "_snapshot_ snap_db_ server_snapshot quorate_state_"),
     ("The v2 API", "debugging_store_"),
-    ("Audit log and process", "audit_ spans_ process_ process_network os_fd_"),
+    ("Audit log and process", "audit_ log_lines_ spans_ process_ process_network os_fd_"),
     ("Backups", "quorate_backup_"),
 ];
 

@@ -1,7 +1,7 @@
 //! `--listen-metrics-urls` of a process that runs no member yet: it is alive, but not ready.
 
 use super::{FIRST_BYTES_TIMEOUT, ListenerOptions};
-use crate::net::{slots::Slots, transport::connection::ACCEPT_PAUSE};
+use crate::net::{slots::Slots, transport::accept::ACCEPT_PAUSE};
 use std::sync::Arc;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},

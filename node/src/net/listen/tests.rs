@@ -55,7 +55,7 @@ async fn http1_is_detected_even_if_it_begins_like_the_preface() {
 async fn tls_peers_and_garbage_are_distinguished() {
     assert_eq!(detect(&[0x16, 3, 1, 2, 0], false).await.unwrap(), FirstBytes::Handshake);
     assert!(matches!(detect(&[0xff; 9], false).await, Err(Rejected::UnknownProtocol)));
-    assert!(matches!(detect(b"QUORATE\n and more", false).await, Err(Rejected::Peer)));
+    assert!(matches!(detect(b"GET /quorate/peer HTTP/1.1", false).await, Err(Rejected::Peer)));
 }
 
 #[tokio::test]
@@ -161,6 +161,7 @@ fn worker_context(
         inbox: Inbound::queue().0,
         server_context: server_context(),
         hub_limits: HubLimits::default(),
+        parking_thread: actix::Arbiter::current(),
         max_concurrent_streams,
         keepalive: Keepalive { interval: None, timeout: KEEPALIVE_TIMEOUT, ping_interval: KEEPALIVE_TIMEOUT },
         stop: stopped,

@@ -1,12 +1,19 @@
-//! Reads frames from a connection, within limits of time and memory.
+//! Reads and writes the bytes of a connection, within limits of time and memory.
 
+use super::{end::End, limits::PEER_HEAD_BYTES};
 use crate::limits::byte_budget::ByteBudget;
+use bytes::Buf as _;
+use httparse::Status;
 use quorate_core::storage::codec::FrameError;
 use quorate_wire::frame::{FRAME_BYTES, FrameBuffer, LARGE_FRAME_BYTES};
 use serde::de::DeserializeOwned;
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::OwnedSemaphorePermit,
     time::timeout,
 };
@@ -14,17 +21,19 @@ use tokio::{
 /// Budget for large frames being received on all connections.
 pub const RECEIVE_BYTES: usize = FRAME_BYTES;
 
-/// The reason why no frame could be read.
-#[derive(Debug)]
-pub(super) enum ReadError {
-    Io(io::Error),
-    Closed,
-    Frame(FrameError),
+/// When the last byte has arrived on a connection. Clones share the time, and are equal.
+#[derive(Clone, Debug)]
+pub(super) struct Heard(Arc<Mutex<Instant>>);
+
+impl Heard {
+    pub(super) fn silence(&self) -> Duration {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+    }
 }
 
-impl From<io::Error> for ReadError {
-    fn from(error: io::Error) -> Self {
-        if error.kind() == io::ErrorKind::UnexpectedEof { Self::Closed } else { Self::Io(error) }
+impl PartialEq for Heard {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
@@ -43,11 +52,18 @@ pub(super) struct FrameReader {
     /// A connection on which no byte arrives for this time is closed.
     silence: Duration,
     receiving: Arc<ByteBudget>,
+    pub(super) heard: Heard,
 }
 
 impl FrameReader {
     pub(super) fn new(limit: usize, silence: Duration, receiving: Arc<ByteBudget>) -> Self {
-        Self { buffer: FrameBuffer::default(), limit, silence, receiving }
+        Self {
+            buffer: FrameBuffer::default(),
+            limit,
+            silence,
+            receiving,
+            heard: Heard(Arc::new(Mutex::new(Instant::now()))),
+        }
     }
 
     /// Called after the hello: from then on, frames may be larger and less frequent.
@@ -55,25 +71,51 @@ impl FrameReader {
         (self.limit, self.silence) = (limit, silence);
     }
 
-    /// Reads the expected bytes. If others arrive, returns the first byte.
+    /// Reads the expected bytes. Returns false, and consumes nothing, if others arrive.
     pub(super) async fn expect(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
         expected: &[u8],
-    ) -> Result<Result<(), u8>, ReadError> {
+    ) -> Result<bool, End> {
         loop {
             match self.buffer.skip(expected) {
-                Ok(true) => return Ok(Ok(())),
                 Ok(false) => self.fill(stream).await?,
-                Err(first) => return Ok(Err(first)),
+                skipped => return Ok(skipped.is_ok()),
             }
         }
+    }
+
+    /// Reads the head of an HTTP message, and returns the facts that `parse` takes from it.
+    pub(super) async fn read_head<T>(
+        &mut self,
+        stream: &mut (impl AsyncRead + Unpin),
+        parse: impl Fn(&[u8]) -> Result<(Status<usize>, T), httparse::Error>,
+    ) -> Result<T, End> {
+        loop {
+            match parse(&self.buffer.bytes) {
+                Ok((Status::Complete(length), facts)) => {
+                    self.buffer.bytes.advance(length);
+                    return Ok(facts);
+                }
+                Ok((Status::Partial, _)) if self.buffer.bytes.len() < PEER_HEAD_BYTES => {}
+                _ => return Err(self.unknown_data()),
+            }
+            self.fill(stream).await?;
+        }
+    }
+
+    pub(super) fn unknown_data(&self) -> End {
+        End::Foreign(match self.buffer.bytes.first() {
+            Some(0x15) => "received a TLS alert, so the other endpoint uses TLS: use https://",
+            Some(0x16) => "received a TLS handshake, but this endpoint does not use TLS: use http://",
+            _ => "received unknown data instead of the protocol between members",
+        })
     }
 
     pub(super) async fn read<T: DeserializeOwned>(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
-    ) -> Result<Received<T>, ReadError> {
+    ) -> Result<Received<T>, End> {
         let mut share = None;
         loop {
             match self.buffer.take::<T>(self.limit) {
@@ -85,17 +127,33 @@ impl FrameReader {
                     self.buffer.reserve(needed);
                     self.fill(stream).await?;
                 }
-                Err(error) => return Err(ReadError::Frame(error)),
+                Err(error) => return Err(End::Frame(error)),
             }
         }
     }
 
-    async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> Result<(), ReadError> {
+    async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> Result<(), End> {
         let read = timeout(self.silence, stream.read_buf(&mut self.buffer.bytes))
             .await
             .map_err(io::Error::from)??;
-        if read == 0 { Err(ReadError::Closed) } else { Ok(()) }
+        *self.heard.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        if read == 0 { Err(End::Closed) } else { Ok(()) }
     }
+}
+
+/// Writes and flushes all bytes. Fails if no byte can be written for the duration `stall`.
+pub(super) async fn write_all(
+    writer: &mut (impl AsyncWrite + Unpin),
+    mut bytes: &[u8],
+    stall: Duration,
+) -> io::Result<()> {
+    while !bytes.is_empty() {
+        match timeout(stall, writer.write(bytes)).await?? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => bytes = &bytes[written..],
+        }
+    }
+    timeout(stall, writer.flush()).await?
 }
 
 #[cfg(test)]
@@ -145,7 +203,7 @@ mod tests {
     fn the_encoding_of_frames_is_stable() {
         let heartbeat =
             Message::Raft(RaftMessage::Heartbeat { commit: LogIndex(4), replicated: LogIndex(5), round: 6 });
-        insta::assert_snapshot!(hex(&encoded(&Frame::Ping)), @"02000000a5efc3e20100");
+        insta::assert_snapshot!(hex(&encoded(&Frame::Ping(Duration::from_secs(1)))), @"040000000879808601000100");
         insta::assert_snapshot!(hex(&encoded(&message(heartbeat))), @"0a00000015ebd3aa01010102030007040605");
         insta::assert_snapshot!(hex(&encoded(&Frame::Leave(HelloReply::Banned("no".into())))), @"060000008da1a273010202026e6f");
     }
@@ -161,7 +219,7 @@ mod tests {
     async fn the_buffer_grows_with_received_bytes_only() {
         let mut reader = reader(RECEIVE_BYTES);
         let announced = [&u32::try_from(FRAME_BYTES).unwrap().to_le_bytes()[..], &[0; 60]].concat();
-        assert!(matches!(reader.read::<Frame>(&mut &announced[..]).await, Err(ReadError::Closed)));
+        assert!(matches!(reader.read::<Frame>(&mut &announced[..]).await, Err(End::Closed)));
         assert!(
             reader.buffer.bytes.capacity() <= 2 * LARGE_FRAME_BYTES,
             "{}",

@@ -1,9 +1,10 @@
 //! The peer port of a process that is not a member yet (`--auto-join`).
 
 use super::{
-    connection::{ACCEPT_PAUSE, HELLO_BYTES, HELLO_TIMEOUT, Opening, read_opening},
+    accept::{ACCEPT_PAUSE, Opening, read_opening},
     frame::FrameReader,
     hello::{HelloReply, PROTOCOL},
+    limits::{HELLO_BYTES, HELLO_TIMEOUT},
     peer_tls::PeerTls,
 };
 use crate::{

@@ -1,8 +1,8 @@
 //! TLS between members.
 
 use super::{
-    connection::{SILENCES_MAX, prepare},
-    reach::{NEXT_ADDRESS_AFTER, reach},
+    limits::SILENCES_MAX,
+    reach::{NEXT_ADDRESS_AFTER, Origin, Step},
 };
 use crate::{
     net::{
@@ -12,6 +12,7 @@ use crate::{
     url::{Address, Url},
 };
 use quorate_config::tls::TlsSettings;
+use socket2::SockRef;
 use std::{
     future, io,
     net::{IpAddr, SocketAddr},
@@ -29,8 +30,7 @@ use tokio_util::task::AbortOnDropHandle;
 #[derive(Clone, Debug, Default)]
 pub struct PeerTls {
     secure: Option<Secure>,
-    /// Source address of connections; `None`: the system chooses.
-    local: Option<IpAddr>,
+    origin: Origin,
 }
 
 #[derive(Clone, Debug)]
@@ -61,26 +61,33 @@ impl PeerTls {
         thread::Builder::new().name("peer-handshakes".into()).spawn(run)?;
         let addresses = checks_addresses.then(KnownAddresses::default);
         let secure = Some(Secure { acceptor, connector, revocations, addresses, handshakes });
-        Ok(Self { secure, local: None })
+        Ok(Self { secure, origin: Origin::default() })
     }
 
     /// Sets the source address, because peers may accept a certificate only from that address.
     #[must_use]
-    pub fn from_address(self, local: Option<IpAddr>) -> Self {
-        Self { local, ..self }
+    pub fn from_address(mut self, local: Option<IpAddr>) -> Self {
+        self.origin.local = local;
+        self
     }
 
     /// Connects to the member at one of these URLs. The connection ends if sent data makes no progress for
     /// `stall`.
-    pub(super) async fn connect(&self, urls: &[Url], stall: Duration) -> io::Result<Stream> {
+    pub(super) async fn connect(
+        &self,
+        urls: &[Url],
+        stall: Duration,
+        step: &Step,
+    ) -> io::Result<(Stream, Url)> {
         // With a short election timeout, there is less time to connect.
         let pause = NEXT_ADDRESS_AFTER.min(stall / SILENCES_MAX / 4);
-        let (stream, url) = reach(urls.to_vec(), self.local, pause).await?;
+        let (stream, url) = self.origin.reach(urls.to_vec(), pause, step).await?;
         prepare(&stream, stall)?;
         let Address::Tcp { host, .. } = url.address() else { unreachable!("it was reached over TCP") };
         if !url.is_secure() {
-            return Ok(Stream::Left(stream));
+            return Ok((Stream::Left(stream), url));
         }
+        step.begin("the TLS handshake");
         let Some(Secure { connector, handshakes, .. }) = self.secure.clone() else {
             return Err(io::Error::other(
                 "the peer URL is https://, but this member has no certificate; set --peer-cert-file and \
@@ -89,7 +96,7 @@ impl PeerTls {
         };
         let handshake = async move { connector.connect(&host, stream).await };
         let stream = AbortOnDropHandle::new(handshakes.spawn(handshake)).await??;
-        Ok(Stream::Right(Box::new(stream.into())))
+        Ok((Stream::Right(Box::new(stream.into())), url))
     }
 
     /// Connects to a peer port without TLS, and closes the connection.
@@ -97,7 +104,7 @@ impl PeerTls {
     /// # Errors
     /// The port cannot be reached.
     pub async fn knock(&self, urls: &[Url]) -> io::Result<()> {
-        reach(urls.to_vec(), self.local, NEXT_ADDRESS_AFTER).await.map(drop)
+        self.origin.reach(urls.to_vec(), NEXT_ADDRESS_AFTER, &Step::default()).await.map(drop)
     }
 
     /// Returns a page on the peer port of an etcd member, with any status.
@@ -110,8 +117,9 @@ impl PeerTls {
         path: &str,
         body: String,
         stall: Duration,
-    ) -> io::Result<String> {
-        Ok(crate::net::page::get(self.connect(urls, stall).await?, "etcd", path, body).await?.1)
+    ) -> io::Result<hyper::Response<String>> {
+        let (stream, url) = self.connect(urls, stall, &Step::default()).await?;
+        crate::net::page::get(stream, url.authority(), path, body).await
     }
 
     /// Completes when the certificate of the other side is revoked.
@@ -163,4 +171,11 @@ impl PeerTls {
             _ => Ok(()),
         }
     }
+}
+
+/// Limits the time for which sent data may stay unacknowledged. The default of the kernel is about 15
+/// minutes.
+pub(super) fn prepare(stream: &TcpStream, stall: Duration) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    SockRef::from(stream).set_tcp_user_timeout(Some(stall.max(Duration::from_millis(1))))
 }

@@ -1,9 +1,10 @@
 //! The peers to which this member connects, and their addresses.
 
-use super::{Transport, connection, hello::Channel};
+use super::{Transport, dial::Dialler, hello::Channel, route::Route, traffic::Connected};
 use crate::url::{Address, Url};
 use quorate_core::{cluster::admission::Addresses, consensus::Configuration, types::MemberId};
-use quorate_wire::queue::{Queue, Queues};
+use quorate_web::{Event, HexId, Observations};
+use quorate_wire::queue::Queues;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -21,7 +22,24 @@ pub(super) struct Peers {
 pub(super) struct Peer {
     pub(super) queues: Queues,
     addresses: watch::Sender<Vec<Url>>,
+    /// By channel.
+    routes: [Arc<Route>; 2],
+    shown: Option<Shown>,
     _tasks: [AbortOnDropHandle<()>; 2],
+}
+
+/// Shows a peer as connected in the metrics and in the console, until this is dropped.
+#[derive(Debug)]
+struct Shown {
+    observations: Observations,
+    member: HexId,
+    _counted: Connected,
+}
+
+impl Drop for Shown {
+    fn drop(&mut self) {
+        self.observations.add(Event::PeerLost { member: self.member });
+    }
 }
 
 impl Peers {
@@ -31,6 +49,21 @@ impl Peers {
 
     pub(super) fn get(&self, member: MemberId) -> Option<&Peer> {
         self.dialled.get(&member)
+    }
+
+    pub(super) fn route(&self, member: MemberId, channel: Channel) -> Option<Arc<Route>> {
+        self.get(member).map(|peer| Arc::clone(&peer.routes[channel as usize]))
+    }
+
+    /// A control connection works, in either direction.
+    pub(super) fn show_connected(&mut self, member: MemberId, transport: &Transport) {
+        let settings = &transport.0.settings;
+        if let Some(peer) = self.dialled.get_mut(&member).filter(|peer| peer.shown.is_none()) {
+            let _counted = settings.traffic.connected(settings.member, member);
+            let (observations, member) = (settings.observations.clone(), HexId(member));
+            observations.add(Event::PeerConnected { member });
+            peer.shown = Some(Shown { observations, member, _counted });
+        }
     }
 
     pub(super) fn configure(&mut self, configuration: &Configuration, transport: &Transport) {
@@ -54,6 +87,7 @@ impl Peers {
     /// The last connection of a peer has closed.
     pub(super) fn disconnected(&mut self, member: MemberId, transport: &Transport) {
         self.addresses.disconnected(member);
+        self.dialled.entry(member).and_modify(|peer| peer.shown = None);
         self.dial(transport);
     }
 
@@ -75,13 +109,13 @@ impl Peer {
     fn dial(member: MemberId, addresses: Vec<Url>, transport: &Transport) -> Self {
         let queues = Queues::default();
         let addresses = watch::Sender::new(addresses);
-        let dial = |channel, queue: &Arc<Queue>| {
-            let (transport, addresses, queue) = (transport.clone(), addresses.subscribe(), Arc::clone(queue));
-            let task = tokio::spawn(connection::dial(transport, member, addresses, channel, queue));
-            AbortOnDropHandle::new(task)
-        };
-        let tasks = [dial(Channel::Control, &queues.control), dial(Channel::Bulk, &queues.bulk)];
-        Self { queues, addresses, _tasks: tasks }
+        let routes = [&queues.control, &queues.bulk].map(|queue| Arc::new(Route::new(queue)));
+        let tasks = [Channel::Control, Channel::Bulk].map(|channel| {
+            let (transport, route) = (transport.clone(), Arc::clone(&routes[channel as usize]));
+            let dialler = Dialler { transport, member, channel, route, addresses: addresses.subscribe() };
+            AbortOnDropHandle::new(tokio::spawn(dialler.run()))
+        });
+        Self { queues, addresses, routes, shown: None, _tasks: tasks }
     }
 }
 

@@ -3,39 +3,104 @@
 use crate::url::{Address, NO_UNIX_PEERS, Url};
 use futures::{StreamExt, stream::FuturesUnordered};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, SocketAddr, ToSocketAddrs as _},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 use tokio::{
-    net::{TcpSocket, TcpStream, lookup_host},
-    time::sleep,
+    net::{TcpSocket, TcpStream},
+    sync::watch,
+    task::spawn_blocking,
+    time::{sleep, timeout},
 };
 
 /// Delay until the next address is tried in parallel, as in RFC 8305.
 pub(super) const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
-/// Connects to the address that answers first, and returns its URL, too. `local`: the source address.
-pub(super) async fn reach(
-    urls: Vec<Url>,
-    local: Option<IpAddr>,
-    pause: Duration,
-) -> io::Result<(TcpStream, Url)> {
-    let connect = move |url: Url| async move {
-        let addresses = look_up(&url, local).await?;
-        let stream = first(addresses.into_iter().map(move |address| connect(address, local)), pause).await?;
-        Ok((stream, url))
-    };
-    first(urls.into_iter().map(connect), pause).await
+/// Maximum number of URLs whose addresses are remembered.
+const REMEMBERED_MAX: usize = 256;
+
+/// The step that an attempt to connect has reached, for the error if it is late.
+#[derive(Debug, Default)]
+pub(super) struct Step(Mutex<Option<&'static str>>);
+
+impl Step {
+    pub(super) fn begin(&self, step: &'static str) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(step);
+    }
+
+    pub(super) fn current(&self) -> &'static str {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).unwrap_or("the DNS lookup of the host name")
+    }
 }
 
-async fn look_up(url: &Url, local: Option<IpAddr>) -> io::Result<Vec<SocketAddr>> {
+/// The last result of the lookup of a URL, and whether another lookup is running.
+type Lookup = watch::Sender<(Option<Result<Vec<SocketAddr>, String>>, bool)>;
+
+/// This member's end of its connections. Clones share their lookups.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Origin {
+    /// Source address of connections; `None`: the system chooses.
+    pub local: Option<IpAddr>,
+    lookups: Arc<Mutex<BTreeMap<Url, Lookup>>>,
+}
+
+impl Origin {
+    /// Connects to the address that answers first, and returns its URL, too.
+    pub(super) async fn reach(
+        &self,
+        urls: Vec<Url>,
+        pause: Duration,
+        step: &Step,
+    ) -> io::Result<(TcpStream, Url)> {
+        let connect = move |url: Url| async move {
+            let (addresses, local) = (self.addresses(&url, pause).await?, self.local);
+            step.begin("the TCP handshake");
+            let stream =
+                first(addresses.into_iter().map(move |address| connect(address, local)), pause).await?;
+            Ok((stream, url))
+        };
+        first(urls.into_iter().map(connect), pause).await
+    }
+
+    /// If the name server fails or needs longer than `patience`, its previous answer is used.
+    async fn addresses(&self, url: &Url, patience: Duration) -> io::Result<Vec<SocketAddr>> {
+        let mut lookup = self.begin_lookup(url).subscribe();
+        drop(timeout(patience, lookup.wait_for(|(_, is_running)| !is_running)).await);
+        let known = lookup.wait_for(|(found, is_running)| !is_running || matches!(found, Some(Ok(_)))).await;
+        let found = known.map_err(io::Error::other)?.0.clone();
+        found.expect("a lookup has ended").map_err(io::Error::other)
+    }
+
+    /// A lookup outlives the attempt that has begun it. All attempts share it, because it blocks a thread.
+    fn begin_lookup(&self, url: &Url) -> Lookup {
+        let mut lookups = self.lookups.lock().unwrap_or_else(PoisonError::into_inner);
+        if lookups.len() >= REMEMBERED_MAX {
+            lookups.clear();
+        }
+        let lookup = lookups.entry(url.clone()).or_default().clone();
+        if lookup.send_if_modified(|(_, is_running)| !std::mem::replace(is_running, true)) {
+            let (lookup, url, local) = (lookup.clone(), url.clone(), self.local);
+            spawn_blocking(move || {
+                let found = look_up(&url, local).map_err(|error| error.to_string());
+                lookup.send_modify(|state| {
+                    let previous = state.0.take().filter(|previous| previous.is_ok() && found.is_err());
+                    *state = (previous.or(Some(found)), false);
+                });
+            });
+        }
+        lookup
+    }
+}
+
+fn look_up(url: &Url, local: Option<IpAddr>) -> io::Result<Vec<SocketAddr>> {
     let Address::Tcp { host, port } = url.address() else {
         return Err(io::Error::other(format!("{url}: {NO_UNIX_PEERS}")));
     };
-    let found = lookup_host((host.as_str(), port))
-        .await
+    let found = (host.as_str(), port)
+        .to_socket_addrs()
         .map_err(|error| io::Error::other(format!("{host}: {error}")))?;
     let addresses: Vec<SocketAddr> =
         found.filter(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4())).collect();
@@ -123,6 +188,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = Url::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
         let local: IpAddr = "127.0.0.9".parse().unwrap();
+        let reach = async |urls, local, pause| {
+            Origin { local, ..Origin::default() }.reach(urls, pause, &Step::default()).await
+        };
         let (connected, accepted) =
             tokio::join!(reach(vec![url.clone()], Some(local), NEXT_ADDRESS_AFTER), listener.accept());
         assert_eq!((connected.unwrap().1, accepted.unwrap().1.ip()), (url.clone(), local));

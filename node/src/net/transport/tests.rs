@@ -75,6 +75,7 @@ async fn peer_with_roster(member: u64, fresh: bool, silence: Duration, roster: R
         }),
         answer: Arc::new(|question| Box::pin(async move { [b"about ", &question[..]].concat() })),
         sponsor: None,
+        version_page: "{}".into(),
         observations: Observations::default(),
         traffic: Traffic::default(),
         clocks: MemberClocks::new(MemberId(member), now_of(member)),
@@ -146,6 +147,35 @@ async fn members_exchange_messages() {
     b.transport.configure(&both);
     assert_eq!(exchange(&a, &mut b).await, heartbeat(1, 2, 7));
     assert_eq!(exchange(&b, &mut a).await, heartbeat(2, 1, 7));
+}
+
+#[tokio::test]
+async fn one_direction_of_connections_is_enough() {
+    let (mut a, mut b) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+    b.serve();
+    a.transport.configure(&configuration(&[&a, &b]));
+    assert_eq!(exchange(&a, &mut b).await, heartbeat(1, 2, 7));
+    assert_eq!(exchange(&b, &mut a).await, heartbeat(2, 1, 7));
+}
+
+#[tokio::test]
+async fn a_late_step_and_a_wrong_status_are_named() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let urls = [format!("http://{}", listener.local_addr().unwrap())];
+    for (response, reason) in [
+        ("", "timed out after 2s during the HTTP upgrade"),
+        ("HTTP/1.1 404 Not Found\r\n\r\n", "cannot mix members of Quorate and etcd"),
+        ("HTTP/1.1 426 Upgrade Required\r\n\r\n", "a proxy must pass on the headers"),
+    ] {
+        let respond = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.write_all(response.as_bytes()).await.unwrap();
+            read_all(stream).await
+        };
+        let (tls, request) = (PeerTls::default(), hello::JoinRequest::Identify(Vec::new()));
+        let error = tokio::join!(request_join(&urls, &tls, &request), respond).0.unwrap_err();
+        assert!(error.contains(reason), "{error}");
+    }
 }
 
 #[tokio::test]
@@ -309,7 +339,8 @@ async fn a_peer_with_a_rejected_certificate_receives_the_reason() {
     let (urls, tls) = ([Url::parse(&format!("https://{}", b.address)).unwrap()], own(Allowed::All));
     let expected = "no certificate was presented, allowed are the common names [\"member\"]";
     assert_eq!(request_members(&urls, &tls).await, Ok(ClusterReply::Unknown(expected.into())));
-    let mut stream = tls.connect(&urls, Duration::from_secs(9)).await.unwrap();
+    let (mut stream, _) = tls.connect(&urls, SILENCE, &reach::Step::default()).await.unwrap();
+    upgrade(&mut stream).await;
     stream.write_all(&hello(1, 2)).await.unwrap();
     let (reply, _) = codec::decode::<HelloReply>(PROTOCOL, &read_all(stream).await, 4_096).unwrap();
     assert_eq!(reply, HelloReply::Rejected(expected.into()));
@@ -394,6 +425,8 @@ async fn a_frame_far_above_the_default_request_limit_arrives() {
 /// Accepts a connection as member 2, and sends nothing after the hello.
 async fn accept_as_member_2(listener: &TcpListener) -> (TcpStream, Channel) {
     let (mut stream, _) = listener.accept().await.unwrap();
+    read_head(&mut stream).await;
+    stream.write_all(b"HTTP/1.1 101 Switching Protocols\r\n\r\n").await.unwrap();
     let mut bytes = vec![0; MAGIC.len()];
     stream.read_exact(&mut bytes).await.unwrap();
     let mut frame = Vec::new();
@@ -448,7 +481,7 @@ async fn unacknowledged_data_has_a_timeout() {
         (TcpStream::connect(address).await.unwrap(), listener.accept().await.unwrap().0)
     };
     for stream in [client, server] {
-        connection::prepare(&stream, Duration::from_millis(1_500)).unwrap();
+        peer_tls::prepare(&stream, Duration::from_millis(1_500)).unwrap();
         assert_eq!(
             socket2::SockRef::from(&stream).tcp_user_timeout().unwrap(),
             Some(Duration::from_millis(1_500))
@@ -456,8 +489,22 @@ async fn unacknowledged_data_has_a_timeout() {
     }
 }
 
+async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> String {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(stream.read_u8().await.unwrap().into());
+    }
+    head
+}
+
+async fn upgrade(stream: &mut (impl AsyncRead + AsyncWriteExt + Unpin)) {
+    stream.write_all(b"GET /quorate/peer HTTP/1.1\r\nupgrade: quorate\r\n\r\n").await.unwrap();
+    assert!(read_head(stream).await.starts_with("HTTP/1.1 101 "));
+}
+
 async fn connect(to: &TestPeer, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(to.address).await.unwrap();
+    upgrade(&mut stream).await;
     stream.write_all(bytes).await.unwrap();
     stream
 }
@@ -483,7 +530,7 @@ fn hello(cluster: u64, to: u64) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     codec::encode(
         PROTOCOL,
-        &Hello { from, to: MemberId(to), channel: Channel::Control, peer_urls: Vec::new(), time: None },
+        &Hello { from, to: MemberId(to), channel: Channel::Control, peer_urls: Vec::new() },
         &mut bytes,
     );
     bytes
@@ -548,7 +595,7 @@ async fn an_oversized_command_ends_the_connection() {
     };
     let mut bytes = hello(1, 2);
     codec::encode(PROTOCOL, &Frame::Message(forward), &mut bytes);
-    let (mut reader, mut writer) = TcpStream::connect(b.address).await.unwrap().into_split();
+    let (mut reader, mut writer) = connect(&b, &[]).await.into_split();
     let writing = async { drop(writer.write_all(&bytes).await) };
     let mut received = Vec::new();
     // A reset also closes the connection.

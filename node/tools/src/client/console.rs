@@ -109,7 +109,7 @@ impl Console {
             }
             let (stream, host) = connect(self.client.settings(), address).await?;
             let response = page::send(stream, request(&host)?).await?;
-            if response.0 != StatusCode::MISDIRECTED_REQUEST {
+            if response.status() != StatusCode::MISDIRECTED_REQUEST {
                 return Ok(response);
             }
             // To protect browsers, a member rejects names that it does not know, such as that of a load balancer.
@@ -118,7 +118,7 @@ impl Console {
         };
         let limit = self.client.connection.command_timeout.unwrap_or(ANSWER_LIMIT);
         let failure = match timeout(limit, Box::pin(exchange)).await {
-            Ok(Ok(response)) => return Ok(response),
+            Ok(Ok(response)) => return Ok((response.status(), response.into_body())),
             Ok(Err(error)) => root_cause(&*error),
             Err(_) => format!("no answer within {limit:?}"),
         };

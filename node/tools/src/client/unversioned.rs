@@ -88,7 +88,7 @@ impl Client {
                 anyhow::Ok(page::get(stream, &host, path, String::new()).await?)
             };
             match timeout(ANSWER_LIMIT, Box::pin(ask)).await.unwrap_or_else(|late| Err(late.into())) {
-                Ok(page) => return Ok(page),
+                Ok(page) => return Ok((page.status(), page.into_body())),
                 Err(error) => failure = format!("cannot read {address}{path}: {}", root_cause(&*error)),
             }
         }

@@ -112,8 +112,7 @@ impl Findings {
         converted.members
     }
 
-    /// etcd also sends its messages over the connections that other members have opened. So it works even if its
-    /// own connections are refused, but Quorate does not.
+    /// One direction is enough for two members, but the check can only try the direction from this one.
     async fn check_peers(&mut self, config: &Config, members: &[MemberReport]) {
         let Some(others) = members.get(1..).filter(|others| !others.is_empty()) else { return };
         let settings = &config.peer_tls;
@@ -139,14 +138,25 @@ impl Findings {
         for MemberReport { id, name, peer_urls, .. } in others {
             let greet = async |urls: &[Url]| {
                 if is_generated {
-                    return tls.knock(urls).await;
+                    return tls.knock(urls).await.map(|()| None);
                 }
                 let page = tls.ask_etcd(urls, "/version", String::new(), PEER_LIMIT).await?;
-                page.contains("etcdserver")
-                    .then_some(())
+                // etcd sets neither header.
+                let proxy = ["server", "via"].into_iter().find_map(|name| page.headers().get(name)).cloned();
+                page.body()
+                    .contains("etcdserver")
+                    .then_some(proxy)
                     .ok_or_else(|| io::Error::other("the response is not from etcd"))
             };
-            if let Err(error) = ask(peer_urls, PEER_LIMIT, greet).await {
+            let greeted = ask(peer_urls, PEER_LIMIT, greet).await;
+            if let Ok(Some(proxy)) = &greeted {
+                self.problems.push(format!(
+                    "the member {name} is behind the HTTP proxy {proxy:?}. Quorate connects with `Upgrade: quorate`, \
+                     and this check cannot test that while etcd runs. Let the proxy forward plain TCP, or make sure \
+                     that it passes on the headers Upgrade and Connection, and then disregard this problem"
+                ));
+            }
+            if let Err(error) = greeted {
                 can_compare = false;
                 self.problems.push(format!(
                     "cannot connect to the member {name} at {}: {error:#}. If that member runs, search its log for \
@@ -181,7 +191,9 @@ async fn compare_keys(tls: &PeerTls, members: &[MemberReport]) -> Result<()> {
     for _ in 0..COMPARISONS_MAX {
         let hash = async |member: &MemberReport| {
             let body = json!({ "revision": revision }).to_string();
-            let request = async |urls: &[Url]| tls.ask_etcd(urls, "/members/hashkv", body, PEER_LIMIT).await;
+            let request = async |urls: &[Url]| {
+                tls.ask_etcd(urls, "/members/hashkv", body, PEER_LIMIT).await.map(|page| page.into_body())
+            };
             ask(&member.peer_urls, HASH_LIMIT, request).await.with_context(|| member.name.clone())
         };
         pages = try_join_all(members.iter().map(hash)).await?;

@@ -19,6 +19,8 @@ pub(super) struct Leader {
     peers: BTreeMap<MemberId, Peer>,
     /// The last step at which a quorum had responded within the election timeout.
     had_quorum_at: Monotonic,
+    /// The last step at which the commit index rose, or was the end of the log.
+    committed_at: Monotonic,
     /// When the term began, and its first cluster time in milliseconds.
     elected: Option<(Monotonic, u64)>,
 }
@@ -37,8 +39,12 @@ struct Peer {
 
 impl Leader {
     pub fn new(step: &LogStep) -> Self {
-        let mut leader =
-            Self { term_start: step.after.last.index, had_quorum_at: step.now, ..Self::default() };
+        let mut leader = Self {
+            term_start: step.after.last.index,
+            had_quorum_at: step.now,
+            committed_at: step.now,
+            ..Self::default()
+        };
         let time = step.log.consensus().cluster_time().filter(|_| !step.before.leads);
         leader.elected = time.map(|time| (step.now, time.0));
         leader.configure(step);
@@ -60,6 +66,9 @@ impl Leader {
     pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
         self.record(step);
         self.check_commit(step)?;
+        if step.after.commit > step.before.commit || step.after.commit == step.after.last.index {
+            self.committed_at = step.now;
+        }
         if step.after.last != step.before.last && *step.configuration() != self.configuration {
             let needed = self.change.as_ref().map_or(self.term_start, |(index, _)| *index);
             let is_stored = is_quorum(step.configuration(), |id| self.matched(id, step) >= needed);
@@ -83,7 +92,9 @@ impl Leader {
 
     pub fn on_step_down(&self, step: &LogStep) -> Result<(), String> {
         let may_lead = !step.has_failed && self.configuration.is_voter(step.raft.member);
-        let has_reason = step.after.term > step.before.term || !may_lead || !self.hears_quorum(step);
+        let is_stuck = step.now.since(self.committed_at) > 3 * step.raft.election_timeout;
+        let has_reason =
+            step.after.term > step.before.term || !may_lead || is_stuck || !self.hears_quorum(step);
         ensure!(has_reason, "steps down, although a quorum has responded within the election timeout");
         Ok(())
     }

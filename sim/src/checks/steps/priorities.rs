@@ -15,8 +15,8 @@ pub(super) struct Priorities {
 
 impl Priorities {
     pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
-        if let Some((from, &Message::Raft(RaftMessage::Priority(priority)))) = step.current() {
-            if priority > step.raft.priority {
+        if let Some((from, Message::Raft(RaftMessage::Fitness(fitness)))) = step.current() {
+            if fitness.should_lead() && fitness.priority > step.raft.priority {
                 self.higher_since.entry(from).or_insert(step.now);
             } else {
                 self.higher_since.remove(&from);

@@ -95,9 +95,9 @@ impl Requests {
                 self.waiting.insert(request.local_id, waiting);
             }
             Some(LogInput::Cancel(local_id)) => drop(self.waiting.remove(local_id)),
-            Some(LogInput::State(ToLogHalf::Applied { stored_bytes, alarms, .. })) => {
-                self.stored_bytes = *stored_bytes;
-                self.knows_disk |= alarms.any_disk;
+            Some(LogInput::State(ToLogHalf::Applied { size, alarms, .. })) => {
+                self.stored_bytes = size.stored_bytes;
+                self.knows_disk |= alarms.disk.is_some();
             }
             Some(LogInput::Disk(_)) => self.knows_disk = true,
             _ => {}
@@ -111,10 +111,17 @@ impl Requests {
         match reply {
             Ok(MemberReply::Transferred) => request.target.is_none() || request.target == leader,
             Err(RequestError::TimedOut { .. }) => is_over,
+            Err(RequestError::OutcomeUnknown { leader_failed: true, .. })
+                if step.after.term == request.term && leader.is_some() =>
+            {
+                false
+            }
             Err(RequestError::OutcomeUnknown { .. }) => {
                 is_over || has_waited || (request.may_fail_with_leader && step.after.term > request.term)
             }
-            Err(RequestError::NoLeader) => (request.require_leader && leader.is_none()) || has_waited,
+            Err(RequestError::NoLeader) => {
+                (request.require_leader && leader.is_none()) || has_waited || self.knows_disk
+            }
             Err(RequestError::LeaderChanged) => request.may_fail_with_leader,
             Err(RequestError::NotLeader) => !step.after.leads,
             Err(RequestError::NoSpace) => {

@@ -5,7 +5,7 @@ use super::{
     finding::{Finding, Kind, plural},
 };
 use crate::observations::json::HexId;
-use quorate_core::{command::AlarmKind, types::MemberId};
+use quorate_core::{command::AlarmKind, consensus::Trouble, types::MemberId};
 use std::collections::BTreeSet;
 
 /// Changes of the leader in five minutes that are normal: a rolling restart of three members can need three.
@@ -29,12 +29,16 @@ pub(super) fn no_leader(evidence: &Evidence<'_>) -> Option<Finding> {
     } else {
         return None;
     };
-    let cause = format!("{reason}. Writes and linearizable reads fail.");
+    let cause = format!("{reason}. Writes and linearizable reads fail.{}", why_unreached(evidence, &down));
     Some(Finding::new(Kind::NoLeader, evidence.names(&down), cause, next_step))
 }
 
 fn silent(evidence: &Evidence<'_>, members: &[MemberId]) -> String {
     format!("{} {} not answer", evidence.list(members), plural(members, "does", "do"))
+}
+
+fn why_unreached(evidence: &Evidence<'_>, members: &[MemberId]) -> String {
+    evidence.first_dial_error(&members.iter().map(|id| [evidence.health.asked, *id]).collect::<Vec<_>>())
 }
 
 /// A sentence about further failures; `None` without a majority.
@@ -53,7 +57,8 @@ pub(super) fn members_down(evidence: &Evidence<'_>) -> Option<Finding> {
     down.retain(|id| !evidence.unstarted.contains(id));
     let next_step = "Start each missing member, or read its log and check its network. Replace a member that is \
                      lost for good: `quorate member remove`, then `quorate member add`.";
-    let cause = format!("{}. {}", silent(evidence, &down), margin(evidence)?);
+    let cause =
+        format!("{}. {}{}", silent(evidence, &down), margin(evidence)?, why_unreached(evidence, &down));
     (!down.is_empty()).then(|| Finding::new(Kind::MemberDown, evidence.names(&down), cause, next_step))
 }
 
@@ -80,16 +85,48 @@ pub(super) fn disconnected(evidence: &Evidence<'_>) -> Option<Finding> {
     let links = evidence.links(|from, to| evidence.misses(from, to));
     let (members, cause) = if links.is_empty() {
         let leader = evidence.leader()?;
-        let members = evidence.those(|report| report.leader != Some(HexId(leader)));
+        let members = evidence.those(|report| report.leader != Some(HexId(leader)) && !report.stays_behind());
         let (names, verb) = (evidence.list(&members), plural(&members, "does", "do"));
         (members, format!("{names} {verb} not follow the leader {}.", evidence.list(&[leader])))
     } else {
-        (links.concat(), format!("There is no connection {}.", evidence.between(&links)))
+        (
+            links.concat(),
+            format!(
+                "There is no connection {}.{}",
+                evidence.between(&links),
+                evidence.first_dial_error(&links)
+            ),
+        )
     };
     let next_step = "Check the network, the firewalls and the peer certificates of these members. Their logs \
                      have the reason for each failed connection.";
     (!members.is_empty())
         .then(|| Finding::new(Kind::Disconnected, evidence.names(&members), cause, next_step))
+}
+
+pub(super) fn one_way(evidence: &Evidence<'_>) -> Option<Finding> {
+    // A round trip shows that the connection is older than the next attempt after a restart.
+    let links = evidence.links(|from, to| {
+        evidence.dial_error(from, to).is_some() && evidence.round_trip_ms(from, to).is_some_and(|ms| ms > 0.0)
+    });
+    let (between, error) = (evidence.between(&links), evidence.first_dial_error(&links));
+    let cause =
+        format!("Only one side can open connections {between}. The members still work together.{error}");
+    let next_step =
+        "Check the firewalls, the proxies and the DNS names for the peer URL that cannot be reached.";
+    (!links.is_empty())
+        .then(|| Finding::new(Kind::OneWayLink, evidence.names(&links.concat()), cause, next_step))
+}
+
+pub(super) fn lost_entries(evidence: &Evidence<'_>) -> Option<Finding> {
+    let members = evidence.those(|report| report.symptoms.trouble == Some(Trouble::CommitStalls));
+    let cause = format!(
+        "{} recently gave up the lead: heartbeats reached the other members, but entries did not.",
+        evidence.list(&members)
+    );
+    let next_step = "Large packets may get lost. Compare the MTU of these machines and of their network, and check \
+                     its bandwidth.";
+    (!members.is_empty()).then(|| Finding::new(Kind::LostEntries, evidence.names(&members), cause, next_step))
 }
 
 pub(super) fn elections(evidence: &Evidence<'_>) -> Option<Finding> {
@@ -127,9 +164,9 @@ pub(in crate::console) fn explain_alarm(kind: AlarmKind) -> (&'static str, &'sta
              Or restart the members with a higher `--quota-backend-bytes`, and then disarm the alarm.",
         ),
         AlarmKind::DiskFull => (
-            "The disk of a member is nearly full. The cluster serves reads and deletes, but no puts.",
-            "Enlarge the disk, or delete keys and run `quorate compaction` with the newest revision. The member \
-             clears the alarm once its disk has room.",
+            "No majority of the members has room on its disks. The cluster serves reads and deletes, but no puts.",
+            "Enlarge the disks, or delete keys and run `quorate compaction` with the newest revision. The leader \
+             clears the alarm once a majority has room.",
         ),
         AlarmKind::Corrupt => (
             "The states of the members differ, and no majority agrees on one. The cluster serves no writes.",

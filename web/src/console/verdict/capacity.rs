@@ -5,7 +5,7 @@ use super::{
     finding::{Finding, Kind, duration},
 };
 use crate::{console::size::size_text, observations::reports::Report};
-use quorate_core::command::AlarmKind;
+use quorate_core::{command::AlarmKind, consensus::ShortageKind};
 
 /// Shares of the quota.
 const QUOTA_WARNING: f64 = 0.8;
@@ -17,7 +17,11 @@ pub(super) fn quota(evidence: &Evidence<'_>) -> Option<Finding> {
     }
     let share = |report: &Report| report.db_bytes as f64 / report.quota_bytes as f64;
     let members = evidence.those(|report| {
-        report.quota_bytes > 0 && (share(report) >= QUOTA_WARNING || report.symptoms.full_in_s.is_some())
+        // The finding about its disk describes a member at its reserve or at its default quota.
+        let is_short = report.symptoms.shortage.is_some() && report.db_bytes == report.quota_bytes;
+        report.quota_bytes > 0
+            && !is_short
+            && (share(report) >= QUOTA_WARNING || report.symptoms.full_in_s.is_some())
     });
     let worst = evidence.worst(&members, share)?;
     let (names, percent, quota) =
@@ -33,10 +37,34 @@ pub(super) fn quota(evidence: &Evidence<'_>) -> Option<Finding> {
     let next_step = "Find the writers with `quorate top`. Delete keys, and run `quorate compaction` or set \
                      `--auto-compaction-retention`. Or raise `--quota-backend-bytes`; without this flag, enlarge \
                      the disk.";
-    Some(
-        Finding::new(Kind::Quota, evidence.names(&members), cause, next_step)
-            .critical_if(share(worst) >= QUOTA_CRITICAL),
-    )
+    Some(Finding::new(Kind::Quota, evidence.names(&members), cause, next_step).critical_if(
+        share(worst) >= QUOTA_CRITICAL
+            && (worst.symptoms.shortage.is_none() || evidence.spare_voters(&members).is_none()),
+    ))
+}
+
+/// `is_severe`: the members that have reached their reserve, or else those that come near it.
+pub(super) fn disks(evidence: &Evidence<'_>, is_severe: bool) -> Option<Finding> {
+    let short = evidence.answers().filter_map(|(id, report)| Some((id, report.symptoms.shortage?)));
+    let (members, mut sentences): (Vec<_>, Vec<_>) = short
+        .filter(|(_, shortage)| (shortage.kind >= ShortageKind::BelowReserve) == is_severe)
+        .map(|(id, shortage)| {
+            let [free, needed] = [shortage.free_bytes, shortage.needed_bytes].map(size_text);
+            (
+                id,
+                format!(
+                    "{} {}: its disk has {free} free, and needs {needed}.",
+                    evidence.list(&[id]),
+                    shortage.kind
+                ),
+            )
+        })
+        .unzip();
+    sentences.sort();
+    let next_step = "Enlarge the disk, or delete other files on it, such as the folders `aside-*` and `*.damaged-*` \
+                     of earlier repairs in the data directory. The member then catches up by itself.";
+    (!members.is_empty())
+        .then(|| Finding::new(Kind::DiskSpace, evidence.names(&members), sentences.join(" "), next_step))
 }
 
 pub(super) fn certificates(evidence: &Evidence<'_>) -> Option<Finding> {

@@ -46,6 +46,22 @@ impl Evidence<'_> {
         from != to && self.report(from).is_some_and(|report| !report.connected_peers.contains(&HexId(to)))
     }
 
+    /// The reason why `from` cannot connect to `to`.
+    pub fn dial_error(&self, from: MemberId, to: MemberId) -> Option<&str> {
+        let errors = &self.report(from)?.symptoms.dial_errors;
+        errors.iter().find(|(peer, _)| peer.0 == to).map(|(_, error)| error.as_str())
+    }
+
+    /// A sentence about the first failure to connect on these links; empty if none is known.
+    pub fn first_dial_error(&self, links: &[[MemberId; 2]]) -> String {
+        let mut directions = links.iter().flat_map(|&[one, other]| [(one, other), (other, one)]);
+        let sentence = directions.find_map(|(from, to)| {
+            let error = self.dial_error(from, to)?;
+            Some(format!(" {} cannot connect to {}: {error}.", self.list(&[from]), self.list(&[to])))
+        });
+        sentence.unwrap_or_default()
+    }
+
     /// `None` unless `to` answers the pings of `from`.
     pub fn round_trip_ms(&self, from: MemberId, to: MemberId) -> Option<f64> {
         let (_, ms) = self.report(from)?.symptoms.round_trips_ms.iter().find(|(peer, _)| peer.0 == to)?;
@@ -56,7 +72,7 @@ impl Evidence<'_> {
     pub fn is_down(&self, member: MemberId) -> bool {
         let asked = self.health.asked;
         let is_slow = self.round_trip_ms(asked, member).is_some_and(|ms| ms >= SLOW_LINK_MS);
-        let is_cut = self.misses(asked, member)
+        let is_cut = (self.misses(asked, member) || self.dial_error(asked, member).is_some())
             && self.answers().any(|(id, _)| self.round_trip_ms(id, member).is_some());
         self.report(member).is_none() && !is_slow && !is_cut
     }

@@ -5,7 +5,7 @@ use super::{
     finding::{Finding, Kind, duration, plural},
 };
 use crate::observations::{reports::Report, symptoms::Symptoms};
-use quorate_core::types::MemberId;
+use quorate_core::{consensus::Trouble, types::MemberId};
 
 /// A disk is slow from this mean of its syncs on.
 const SLOW_SYNC_MS: f64 = 100.0;
@@ -21,6 +21,9 @@ const FLOOD_PACED_PER_S: f64 = 3.0;
 const BULK_BYTES_PER_S: f64 = 1e6;
 /// From this mean on, requests are reported as slow even without a known cause.
 const SLOW_REQUEST_MS: f64 = 500.0;
+
+/// An output of the log is blocked if one line takes this long.
+const BLOCKED_LOG_MS: u64 = 2_000;
 
 fn has_slow_disk(report: &Report) -> bool {
     report.symptoms.disk_hangs() || report.symptoms.fsync_ms >= SLOW_SYNC_MS
@@ -71,6 +74,31 @@ pub(super) fn slow_links(evidence: &Evidence<'_>) -> Option<Finding> {
     let next_step = "Check the delay, the packet loss and the traffic between these machines, for example with \
                      `ping`. If the network is fast, check whether the members get enough processor time.";
     Some(Finding::new(Kind::SlowLink, evidence.names(&links.concat()), cause, next_step))
+}
+
+fn is_stalled(report: &Report) -> bool {
+    report.symptoms.trouble == Some(Trouble::ApplyStalls) && !report.is_diverged && !has_slow_disk(report)
+}
+
+pub(super) fn stalled_apply(evidence: &Evidence<'_>) -> Option<Finding> {
+    let members = evidence.those(is_stalled);
+    let (names, verb) = (evidence.list(&members), plural(&members, "takes", "take"));
+    let cause = format!("{names} {verb} seconds or more to apply a committed entry.");
+    let next_step = "A very large delete ends by itself. Otherwise check the disk of the data directory and the \
+                     memory of the machine, and restart the member.";
+    (!members.is_empty())
+        .then(|| Finding::new(Kind::StalledApply, evidence.names(&members), cause, next_step))
+}
+
+pub(super) fn blocked_logs(evidence: &Evidence<'_>) -> Option<Finding> {
+    let members = evidence.those(|report| report.symptoms.log_blocked_ms >= BLOCKED_LOG_MS);
+    let cause = format!(
+        "Nothing reads the log of {}. Clients are served, but log lines may be dropped.",
+        evidence.list(&members)
+    );
+    let next_step = "Restart the program that reads the log, such as the container runtime or the journal. For a \
+                     file in `--log-outputs`, check its disk.";
+    (!members.is_empty()).then(|| Finding::new(Kind::BlockedLog, evidence.names(&members), cause, next_step))
 }
 
 /// `explains_waits`: another finding is the reason why requests wait, so only rejections count.
@@ -134,6 +162,8 @@ pub(super) fn lag(evidence: &Evidence<'_>) -> Option<Finding> {
         report.applied_index < leader.symptoms.earlier_commit_index
             && !report.is_diverged
             && !has_slow_disk(report)
+            && !report.stays_behind()
+            && !is_stalled(report)
     });
     let behind = |report: &Report| leader.commit_index.saturating_sub(report.applied_index) as f64;
     let entries = behind(evidence.worst(&members, behind)?);

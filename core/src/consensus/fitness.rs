@@ -1,0 +1,89 @@
+//! The facts that decide whether a member should lead, and whether the cluster accepts puts.
+
+use crate::types::MemberId;
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// A follower's report to its leader. A healthy follower with the default priority sends none.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Fitness {
+    /// See [`super::Settings::priority`].
+    pub priority: u8,
+    /// Whether the follower has a state, and stores and applies entries in time.
+    pub is_able: bool,
+    /// The room on its disks.
+    pub room: Room,
+    /// The other followers that have recently answered its pings.
+    pub reaches: Vec<MemberId>,
+}
+
+impl Fitness {
+    /// Whether the follower could do the work of a leader.
+    #[must_use]
+    pub fn should_lead(&self) -> bool {
+        self.is_able && self.room > Room::Low
+    }
+}
+
+/// The room on the disks of a member, least first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub enum Room {
+    /// The member accepts no more entries.
+    Full,
+    /// The free space is below the reserve.
+    Low,
+    /// The default quota is reached: a snapshot of more data would not fit next to the current state.
+    AtQuota,
+    /// The member can store more data.
+    #[default]
+    Enough,
+}
+
+/// The reason why a leader gives up the lead, although a quorum answers its heartbeats.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
+#[expect(missing_docs, reason = "the texts explain the variants")]
+pub enum Trouble {
+    #[display("its disk is nearly full")]
+    LowDisk,
+    #[display("it does not apply committed entries")]
+    ApplyStalls,
+    #[display("its heartbeats reach the other members, but its entries do not")]
+    CommitStalls,
+}
+
+/// A lack of disk space, for operators.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DiskShortage {
+    /// The most severe consequence.
+    pub kind: ShortageKind,
+    /// The free space of the fuller file system.
+    pub free_bytes: u64,
+    /// The free space that ends this kind of shortage.
+    pub needed_bytes: u64,
+}
+
+/// The consequence of a [`DiskShortage`], mildest first.
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, derive_more::Display,
+)]
+#[expect(missing_docs, reason = "the texts explain the variants")]
+pub enum ShortageKind {
+    #[display("will soon reach its reserve")]
+    NearReserve,
+    #[display("may lack room for a snapshot, which it needs after a long downtime")]
+    NoRoomForRepair,
+    #[display("has reached its reserve, and will stay behind if more data arrives")]
+    BelowReserve,
+    #[display("stays behind and serves no clients")]
+    StaysBehind,
+    #[display("needs a snapshot that does not fit, and serves no clients")]
+    SnapshotTooLarge,
+}
+
+impl DiskShortage {
+    /// Whether the member cannot follow its leader. For its clients, it then has no leader.
+    #[must_use]
+    pub fn stops_member(self) -> bool {
+        self.kind >= ShortageKind::StaysBehind
+    }
+}

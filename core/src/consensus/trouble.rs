@@ -1,0 +1,144 @@
+//! A leader that cannot do its work gives up the lead, but only if other members can do it. Trouble that all
+//! members share, such as a command that takes seconds to apply, causes no election.
+
+use super::{
+    Consensus, ConsensusEffect, Room, Trouble, leader::Leader, proposal::PENDING_TIMEOUTS_MAX, quorum,
+    shared::Shared,
+};
+use crate::types::MemberId;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// A shorter stall is ordinary on a busy machine, with any election timeout.
+const STALL_MIN: Duration = Duration::from_secs(2);
+/// Heartbeats for which a leader with a low disk waits. Equal disks fill together, and the reports of the
+/// followers show that.
+const LOW_DISK_HEARTBEATS: u32 = 3;
+/// How often failed transfers double the wait for the next one. Proposals wait during each transfer.
+const DOUBLINGS_MAX: u32 = 4;
+/// Election timeouts for which a member remembers that it could not commit. Only a leader can notice that.
+const REMEMBER_TIMEOUTS: u32 = 60;
+
+impl Shared {
+    /// How long a committed entry has been waiting to be applied.
+    pub(super) fn apply_lag(&self) -> Duration {
+        let (index, since) = self.health.apply_goal;
+        if self.applied < index { self.now.since(since) } else { Duration::ZERO }
+    }
+
+    pub(super) fn advance_apply_goal(&mut self) {
+        if self.applied >= self.health.apply_goal.0 {
+            self.health.apply_goal = (self.delivered, self.now);
+        }
+    }
+
+    /// The reason why this member should not lead, in any role.
+    pub(super) fn trouble(&self) -> Option<Trouble> {
+        if self.now < self.health.cannot_commit_until {
+            Some(Trouble::CommitStalls)
+        } else if self.health.room <= Room::Low {
+            Some(Trouble::LowDisk)
+        } else {
+            (self.apply_lag() >= self.patience(Trouble::ApplyStalls)).then_some(Trouble::ApplyStalls)
+        }
+    }
+
+    fn patience(&self, trouble: Trouble) -> Duration {
+        match trouble {
+            Trouble::LowDisk => self.settings.heartbeat_interval * LOW_DISK_HEARTBEATS,
+            Trouble::ApplyStalls => self.settings.election_timeout.max(STALL_MIN),
+            // A large entry on a slow link gets all the time for which its client may wait.
+            Trouble::CommitStalls => (self.settings.election_timeout * PENDING_TIMEOUTS_MAX).max(STALL_MIN),
+        }
+    }
+}
+
+impl Leader {
+    /// Runs once per heartbeat interval. Returns false if this member must stop leading.
+    pub(super) fn check_trouble(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) -> bool {
+        let (now, stored) = (shared.now, self.matched_by(shared.configuration(), shared));
+        if stored != self.stored.0 || stored == shared.log.last().index {
+            self.stored = (stored, now);
+        }
+        if shared.health.room > Room::Low && shared.apply_lag() < shared.lag_max() {
+            self.doublings = 0;
+        }
+        let found = self.own_trouble(shared);
+        self.trouble.take_if(|(known, _)| Some(*known) != found);
+        let Some(found) = found else { return true };
+        let (trouble, since) = *self.trouble.get_or_insert((found, now));
+        let (waited, patience) = (now.since(since), shared.patience(trouble));
+        if trouble == Trouble::CommitStalls && waited >= patience {
+            // A transfer would wait for the same entries.
+            shared.health.cannot_commit_until = now + shared.settings.election_timeout * REMEMBER_TIMEOUTS;
+            out.push(ConsensusEffect::GivingUp(trouble));
+            return false;
+        }
+        if self.transfer.is_none() && waited >= patience * (1 << self.doublings) {
+            self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
+            self.trouble = Some((trouble, now + shared.settings.election_timeout));
+            out.push(ConsensusEffect::GivingUp(trouble));
+            self.transfer_away(shared);
+        }
+        true
+    }
+
+    /// The trouble that this leader has, and that another leader would not have.
+    fn own_trouble(&self, shared: &Shared) -> Option<Trouble> {
+        let is_able =
+            |id| self.hears(id, shared) && self.standings.get(&id).is_none_or(|of| of.fitness.is_able);
+        if !shared.is_recent(self.stored.1) && quorum::reached(shared.configuration(), is_able) {
+            return Some(Trouble::CommitStalls);
+        }
+        let successor = self.successor(shared).filter(|id| self.hears(*id, shared))?;
+        // Even a busy successor is better than a failed write.
+        if shared.health.room <= Room::Low && self.room_of(successor, shared) > Room::Low {
+            return Some(Trouble::LowDisk);
+        }
+        (is_able(successor) && shared.apply_lag() >= shared.lag_max()).then_some(Trouble::ApplyStalls)
+    }
+
+    /// Whether a member gets no entries, because its disk is full and the others are a quorum.
+    pub(super) fn spares(&self, member: MemberId, shared: &Shared) -> bool {
+        let is_full = |id| self.room_of(id, shared) == Room::Full;
+        let stores = |id| id == shared.member() || self.hears(id, shared) && !is_full(id);
+        is_full(member) && quorum::reached(shared.configuration(), stores)
+    }
+
+    /// A member without a report has enough room.
+    pub(super) fn room_of(&self, member: MemberId, shared: &Shared) -> Room {
+        if member == shared.member() {
+            return shared.health.room;
+        }
+        self.standings.get(&member).map_or(Room::Enough, |standing| standing.fitness.room)
+    }
+}
+
+impl Consensus {
+    /// Sets the room on the disks of this member.
+    pub fn set_room(&mut self, room: Room) {
+        self.shared.health.room = room;
+    }
+
+    /// If this member leads and no quorum has room for more data: the voter with the least room.
+    ///
+    /// A silent voter cannot replace one with a low disk. It does count for the default quota, because a voter
+    /// at its quota can still store the writes during the restart of another.
+    #[must_use]
+    pub fn voter_without_room(&self) -> Option<MemberId> {
+        let (leader, shared) = (self.leader()?, &self.shared);
+        if leader.standings.is_empty() && shared.health.room == Room::Enough {
+            return None;
+        }
+        let (members, room) = (shared.configuration(), |id| leader.room_of(id, shared));
+        let answers = |id| {
+            let peer = leader.peers.get(&id);
+            peer.is_none_or(|peer| shared.now.since(peer.heard) <= shared.settings.election_timeout)
+        };
+        let fullest = members.voters.union(&members.outgoing).copied().min_by_key(|id| room(*id))?;
+        let can_store = quorum::reached(members, |id| answers(id) && room(id) > Room::Low);
+        let is_short =
+            quorum::reached(members, room) < Room::Enough || (!can_store && room(fullest) <= Room::Low);
+        is_short.then_some(fullest)
+    }
+}
