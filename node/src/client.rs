@@ -1,11 +1,13 @@
 //! A client of a cluster. If a member does not answer, the next one is asked. A member uses it only for
 //! discovery, and the commands in `node/tools` extend it.
 
+pub mod dialer;
 pub mod requests;
 pub mod watch;
 
-use crate::net::tls::server_verifier;
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Result, bail, ensure};
+use dialer::Dialer;
+use hyper_util::rt::TokioIo;
 use quorate_config::discovery::Registry;
 use quorate_web::proto::etcdserverpb::{
     AuthenticateRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse, auth_client::AuthClient,
@@ -14,7 +16,6 @@ use quorate_web::proto::etcdserverpb::{
 use std::{
     cell::Cell,
     error::Error,
-    fs,
     future::ready,
     rc::Rc,
     sync::{Arc, Mutex, PoisonError},
@@ -25,7 +26,7 @@ use tonic::{
     Code, Request, Status,
     metadata::AsciiMetadataValue,
     service::{Interceptor, interceptor::InterceptedService},
-    transport::{self, ClientTlsConfig, Endpoint, Identity},
+    transport::{self, Endpoint},
 };
 
 /// A member that does not answer within this time is considered lost.
@@ -109,31 +110,6 @@ impl Settings {
         }
     }
 
-    /// Adds the scheme to an endpoint that has none.
-    pub fn url(&self, address: &str) -> String {
-        // As in etcdctl, certificates select https if the address has no scheme.
-        let has_certificates = !self.cert.is_empty() || !self.cacert.is_empty();
-        let scheme = if has_certificates || self.uses_tls { "https" } else { "http" };
-        let (scheme, rest) = address.split_once("://").unwrap_or((scheme, address));
-        // As in Go, a port without a host is a port of the local system.
-        let host = if rest.starts_with(':') { "localhost" } else { "" };
-        format!("{scheme}://{host}{rest}")
-    }
-
-    fn tls(&self) -> Result<ClientTlsConfig> {
-        let read = |path: &str| fs::read(path).with_context(|| format!("cannot read {path}"));
-        let mut tls = ClientTlsConfig::new();
-        if let Some(name) = &self.server_name {
-            tls = tls.domain_name(name);
-        }
-        let flags = self.flags;
-        match (self.cert.as_str(), self.key.as_str()) {
-            ("", "") => Ok(tls),
-            ("", _) | (_, "") => bail!("{flags}cert and {flags}key must be given together"),
-            (cert, key) => Ok(tls.identity(Identity::from_pem(read(cert)?, read(key)?))),
-        }
-    }
-
     fn login(&self) -> Result<Option<AuthenticateRequest>> {
         let Self { user, password, .. } = self;
         let (name, password) = match (user.as_str(), password.as_str(), user.split_once(':')) {
@@ -211,27 +187,26 @@ impl Client {
     /// # Errors
     /// A setting is invalid, or a certificate cannot be read. The text names the flag or the file.
     pub fn new(settings: Settings) -> Result<Self> {
-        let (tls, login, token) = (settings.tls()?, settings.login()?, Token::default());
+        let (login, token) = (settings.login()?, Token::default());
         let flags = settings.flags;
         let channel = |address: &str| {
             let address = address.trim_end_matches('/');
-            let url = settings.url(address);
-            let is_secure = url.starts_with("https:");
-            let mut endpoint = Endpoint::from_shared(url)
-                .map_err(|error| anyhow!("{flags}endpoints: invalid address {address:?}: {error}"))?;
-            if is_secure {
-                let cacert = Some(settings.cacert.as_str()).filter(|file| !file.is_empty()).map(Into::into);
-                let verifier = server_verifier(cacert, settings.skips_verification)
-                    .with_context(|| format!("{flags}cacert"))?;
-                endpoint = endpoint
-                    .tls_config_with_verifier(tls.clone(), verifier)
-                    .map_err(|error| anyhow!("{flags}cert, {flags}key: {}", root_cause(&error)))?;
-            }
-            let endpoint = endpoint
+            let dialer = Dialer::new(&settings, address)?;
+            let origin = dialer.origin().clone();
+            let connect = tower::service_fn(move |_| {
+                let dialer = dialer.clone();
+                async move { dialer.connect("h2").await.map(TokioIo::new) }
+            });
+            // With `https` in this URL, tonic would add TLS a second time.
+            let endpoint = Endpoint::from_static("http://member")
+                .origin(origin)
                 .connect_timeout(settings.connect_limit)
                 .http2_keep_alive_interval(settings.keepalive_interval)
                 .keep_alive_timeout(settings.keepalive_timeout);
-            anyhow::Ok((address.to_owned(), Channel::new(endpoint.connect_lazy(), token.clone())))
+            anyhow::Ok((
+                address.to_owned(),
+                Channel::new(endpoint.connect_with_connector_lazy(connect), token.clone()),
+            ))
         };
         let addresses =
             settings.endpoints.iter().map(|address| address.trim()).filter(|address| !address.is_empty());

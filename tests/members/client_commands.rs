@@ -1,6 +1,7 @@
 //! The client commands (`quorate lock` and others), mostly while the leader is killed. They also play a part
 //! of the scenarios for the v3 API: see the table in `slow/scenarios.rs`.
 
+mod etcdctl;
 mod lock;
 mod message;
 mod queue;

@@ -1,6 +1,5 @@
 //! Requests a page over HTTP/1.1, for facts that a member does not tell over gRPC.
 
-use super::Stream;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::{Request, Response, client::conn::http1, header};
 use hyper_util::rt::TokioIo;
@@ -14,7 +13,12 @@ const PAGE_BYTES_MAX: usize = 64 << 20;
 ///
 /// # Errors
 /// The connection fails, or the page is too long.
-pub async fn get(stream: Stream, host: &str, path: &str, body: String) -> io::Result<Response<String>> {
+pub async fn get(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    host: &str,
+    path: &str,
+    body: String,
+) -> io::Result<Response<String>> {
     send(stream, Request::get(path).header(header::HOST, host).body(body).map_err(io::Error::other)?).await
 }
 

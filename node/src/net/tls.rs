@@ -138,9 +138,22 @@ impl Connector {
         host: &str,
         io: T,
     ) -> io::Result<client::TlsStream<T>> {
+        self.connect_for(&[], host, io).await
+    }
+
+    /// As [`Self::connect`], with an offer of application protocols (ALPN).
+    pub(crate) async fn connect_for<T: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        protocols: &[&str],
+        host: &str,
+        io: T,
+    ) -> io::Result<client::TlsStream<T>> {
+        let protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         let name = self.0.settings.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-        let stream = within_timeout(TlsConnector::from(self.0.current()).connect(name, io)).await?;
+        let stream =
+            within_timeout(TlsConnector::from(self.0.current()).with_alpn(protocols).connect(name, io))
+                .await?;
         trust::check_allowed(&self.0.settings.allowed, stream.get_ref().1.peer_certificates())
             .map_err(io::Error::other)?;
         Ok(stream)

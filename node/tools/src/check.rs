@@ -18,7 +18,8 @@ use std::{cell::Cell, fmt::Write as _, path::PathBuf, process::ExitCode};
 const CANNOT_CHECK: u8 = 2;
 
 #[derive(Args, Debug)]
-#[command(after_help = "Exit code: 0 no damage, 1 damage was found, 2 the directory cannot be checked.")]
+#[command(after_help = "Exit code: 0 no damage, 1 damage was found, 2 the directory cannot be checked.\n\
+    To measure a running cluster, see `quorate check perf --help`.")]
 pub struct Options {
     /// Data directory of a stopped member of Quorate or etcd
     #[arg(value_name = "DIRECTORY")]

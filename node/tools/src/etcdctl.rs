@@ -10,6 +10,7 @@ mod lease;
 mod member;
 mod notation;
 pub mod page;
+mod perf;
 pub mod program;
 mod role;
 mod txn;

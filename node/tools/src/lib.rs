@@ -114,7 +114,15 @@ pub fn command() -> clap::Command {
 /// the first argument, the name of the program, is `etcdctl`.
 #[must_use]
 pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
-    let is_etcdctl = Path::new(arguments.first()?).ends_with("etcdctl");
+    let has_name = Path::new(arguments.first()?).ends_with("etcdctl");
+    let words = commands_first(&Program::command(), arguments, has_name);
+    let names: Vec<&str> = words.iter().skip(1).map_while(|word| word.to_str()).collect();
+    if let Some(next_step) = etcdctl::program::replacement(&names) {
+        output::report(format_args!("Error: {next_step}"));
+        return Some(ExitCode::FAILURE);
+    }
+    // After `quorate check`, every other word is a directory.
+    let is_etcdctl = has_name || names.starts_with(&["check", "perf"]);
     let tree = if is_etcdctl { Program::command() } else { Arguments::command() };
     let words = commands_first(&tree, arguments, is_etcdctl);
     let name = words.get(1).and_then(|name| name.to_str()).unwrap_or_default();

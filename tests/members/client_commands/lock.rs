@@ -108,7 +108,7 @@ async fn a_holder_forwards_a_signal_to_all_processes_of_its_command() -> Result<
     fs::write(shell.folder.join("nested"), "sh -c 'echo $$; exec sleep 300'; :")?;
     let mut holder = shell.spawn("lock ledger --ttl 600 -- sh nested")?;
     let inner = holder.next_line().await?;
-    // Not SIGHUP or SIGINT: the holder ignores those if the tests run under `nohup` or in the background.
+    // Not SIGHUP: the holder ignores it if the tests run under `nohup`.
     holder.signal(Signal::SIGUSR1)?;
     assert_eq!(holder.wait_end().await?.code(), Some(128 + Signal::SIGUSR1 as i32));
     wait_gone(inner).await

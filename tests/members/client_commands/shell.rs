@@ -25,8 +25,13 @@ impl Shell {
 
     /// Starts `quorate` with the rest of a command line, which may have quotes and redirections.
     pub fn spawn(&self, line: &str) -> Result<Process> {
+        self.script(&format!("exec \"$0\" {line}"))
+    }
+
+    /// Starts a script in which `$0` is `quorate`.
+    pub fn script(&self, script: &str) -> Result<Process> {
         let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("exec \"$0\" {line}")]).arg(programs::quorate()?);
+        shell.args(["-c", script]).arg(programs::quorate()?);
         Process::spawn(shell.env("ETCDCTL_ENDPOINTS", &self.endpoints).current_dir(&self.folder))
     }
 

@@ -6,6 +6,7 @@ use crate::{
     audit::Audit,
     backend::Backend,
     grpc::{
+        health,
         requests::{Requests, decode, txn_fields},
         responses::Responses,
         routes::{Method, Responding, Routes},
@@ -149,13 +150,11 @@ fn other_method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
             rpc!(|service, request, call| Responses::many(service.v2_rows(request, &call)?))
         }
 
-        "grpc.health.v1.Health/Check" => {
-            probe(service, |service, request| one(&service.check_health(&request)?))
-        }
+        "grpc.health.v1.Health/Check" => probe(service, |request| one(&health::check(&request)?)),
         "grpc.health.v1.Health/Watch" => {
-            probe(service, |service, request| Ok(Responses::many(service.watch_health(&request)?)))
+            probe(service, |request| Ok(Responses::many(health::watch(&request))))
         }
-        "grpc.health.v1.Health/List" => probe(service, |service, ()| one(&service.list_health()?)),
+        "grpc.health.v1.Health/List" => probe(service, |()| one(&health::list())),
 
         other => panic!("the RPC {other} has no method"),
     }
@@ -231,10 +230,11 @@ where
 /// A health check, which has no caller and is not audited.
 fn probe<B: Backend, Q: Message + Default + 'static>(
     service: &Arc<Service<B>>,
-    serve: fn(&Service<B>, Q) -> Result<Responses, ApiError>,
+    serve: fn(Q) -> Result<Responses, ApiError>,
 ) -> Method {
     let service = Arc::clone(service);
-    Method::OneRequest(Box::new(move |message, _| {
-        Ok(Box::pin(std::future::ready(serve(&service, decode(message)?))))
+    Method::OneRequest(Box::new(move |message, call| {
+        service.admit(&call, false)?;
+        Ok(Box::pin(std::future::ready(serve(decode(message)?))))
     }))
 }

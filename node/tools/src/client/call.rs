@@ -3,18 +3,22 @@
 
 use super::{Channel, Client};
 use crate::failure::{BAD_CONNECTION, FAILED, Failure};
+use futures::future::join_all;
 use prost::Message;
 use quorate_node::client::{IS_LEARNER, cause};
 use quorate_web::proto::health::{HealthCheckRequest, health_client::HealthClient};
 use std::{cell::Cell, error::Error as _, time::Duration};
-use tokio::time::timeout;
-use tonic::Status;
+use tokio::time::{Instant, timeout};
+use tonic::{Request, Status, metadata::MetadataValue};
 
 /// The defaults of etcdctl.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The beginning of the error after `--command-timeout`. Scripts search for these words of etcdctl.
 pub const TIMED_OUT: &str = "context deadline exceeded";
+/// Time for which a command with several endpoints looks for one with a leader.
+const ELECTION_WAIT: Duration = Duration::from_millis(2_500);
+const NO_LEADER: &str = "etcdserver: no leader";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Effect {
@@ -45,7 +49,7 @@ impl Client {
         self.connection.max_recv_bytes.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
     }
 
-    /// Passes the request to `send`, with the first member that responds.
+    /// Passes the request to `send`, with the first member that has a leader, or else with any that responds.
     pub async fn call<Q: Message + Clone, T>(
         &self,
         effect: Effect,
@@ -76,7 +80,13 @@ impl Client {
             last_error = format!("; last error from {}: {}", self.member(number).0, cause(&status));
             Ok(())
         };
-        let probe = move |channel: Channel| Box::pin(self.probe(channel, limit));
+        let (began, probes, members) = (Instant::now(), Cell::new(0), self.members().len());
+        let probe = |channel: Channel| {
+            // Some requests need no leader, so every member will do once an election has had its time.
+            let is_early =
+                probes.replace(probes.get() + 1) < members || began.elapsed() < ELECTION_WAIT.min(limit / 2);
+            Box::pin(self.probe(channel, limit, is_early && members > 1))
+        };
         let ended = timeout(limit, Box::pin(self.repeat(probe, attempt, allow_retry))).await;
         let (mut text, is_unknown) = match ended {
             Ok(Ok(response)) => return Ok(response),
@@ -90,14 +100,27 @@ impl Client {
         Err(Failure::new(if is_login { BAD_CONNECTION } else { FAILED }, text))
     }
 
+    /// The members that have a leader, or all if none has one.
+    pub async fn serving_members(&self) -> Vec<&Channel> {
+        let all = || self.members().iter().map(|(_, channel)| channel);
+        let probes = join_all(all().map(|channel| self.probe(channel.clone(), COMMAND_TIMEOUT, true))).await;
+        let has_none = probes.iter().all(Result::is_err);
+        all().zip(probes).filter(|(_, probe)| has_none || probe.is_ok()).map(|(channel, _)| channel).collect()
+    }
+
     /// Fails if the member does not respond within its share of the time `limit`.
-    async fn probe(&self, channel: Channel, limit: Duration) -> Result<(), Status> {
+    async fn probe(&self, channel: Channel, limit: Duration, needs_leader: bool) -> Result<(), Status> {
         let share = match self.members().len() {
             1 => Duration::MAX,
             count => self.connection.dial_timeout.unwrap_or(DIAL_TIMEOUT).min(limit / count as u32),
         };
         let mut health = HealthClient::new(channel);
-        match timeout(share, health.check(HealthCheckRequest::default())).await {
+        let mut request = Request::new(HealthCheckRequest::default());
+        if needs_leader {
+            request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        }
+        match timeout(share, health.check(request)).await {
+            Ok(Err(status)) if status.message() == NO_LEADER => Err(status),
             // Only errors of the transport have a source.
             Ok(Err(status)) if status.source().is_some() => Err(Status::unavailable(cause(&status))),
             Ok(_) => Ok(()),

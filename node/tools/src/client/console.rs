@@ -9,7 +9,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
 };
-use tokio::{net::UnixStream, time::timeout};
+use tokio::time::timeout;
 
 #[derive(Debug)]
 pub struct Console {
@@ -102,15 +102,10 @@ impl Console {
             request.body(body.to_string())
         };
         let exchange = async {
-            if let Some(path) = address.strip_prefix("unix://") {
-                return anyhow::Ok(
-                    page::send(UnixStream::connect(path).await?, request("localhost")?).await?,
-                );
-            }
             let (stream, host) = connect(self.client.settings(), address).await?;
             let response = page::send(stream, request(&host)?).await?;
             if response.status() != StatusCode::MISDIRECTED_REQUEST {
-                return Ok(response);
+                return anyhow::Ok(response);
             }
             // To protect browsers, a member rejects names that it does not know, such as that of a load balancer.
             let (stream, _) = connect(self.client.settings(), address).await?;

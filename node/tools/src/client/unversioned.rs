@@ -1,21 +1,23 @@
 //! Requests for the content of a cluster that changes without a revision, so that no watch reports it.
 
 use crate::client::{ANSWER_LIMIT, Channel, Client, newest_revision, root_cause};
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use http::{StatusCode, Uri};
-use quorate_config::tls::{KeyPair, TlsSettings};
+use http::StatusCode;
 use quorate_core::{kv::auth::AuthRevision, types::LeaseId};
 use quorate_node::{
-    client::{AUTH_NOT_ENABLED, Settings},
-    net::{Stream, page, tls::Connector},
+    client::{
+        AUTH_NOT_ENABLED, Settings,
+        dialer::{Dialer, Io},
+    },
+    net::page,
 };
 use quorate_web::proto::etcdserverpb::{
     AuthStatusRequest, AuthenticateRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest,
     auth_client::AuthClient, lease_client::LeaseClient,
 };
 use std::collections::BTreeMap;
-use tokio::{net::TcpStream, time::timeout};
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
 /// Number of leases that are read at the same time.
@@ -97,27 +99,7 @@ impl Client {
 }
 
 /// Opens a connection to a member for HTTP/1.1, and returns it with the name of its host.
-pub(super) async fn connect(settings: &Settings, address: &str) -> Result<(Stream, String)> {
-    let url: Uri = settings.url(address).parse()?;
-    let (host, is_secure) = (url.host().unwrap_or_default(), url.scheme_str() == Some("https"));
-    let name = host.trim_matches(['[', ']']);
-    let stream =
-        TcpStream::connect((name, url.port_u16().unwrap_or(if is_secure { 443 } else { 80 }))).await?;
-    if !is_secure {
-        return Ok((Stream::Left(stream), host.to_owned()));
-    }
-    let file = |path: &String| (!path.is_empty()).then(|| path.into());
-    let tls = TlsSettings {
-        own: file(&settings.cert)
-            .zip(file(&settings.key))
-            .map(|(cert_file, key_file)| KeyPair { cert_file, key_file }),
-        trusted_ca_file: file(&settings.cacert),
-        accepts_any_server: settings.skips_verification,
-        server_name: settings.server_name.clone(),
-        ..TlsSettings::default()
-    };
-    // Callers show only the root cause, which must name the file.
-    let connector = Connector::new(&tls).map_err(|error| anyhow!(quorate_node::full_text(&error)))?;
-    let stream = Stream::Right(Box::new(connector.connect(name, stream).await?.into()));
-    Ok((stream, host.to_owned()))
+pub(super) async fn connect(settings: &Settings, address: &str) -> Result<(Box<dyn Io>, String)> {
+    let dialer = Dialer::new(settings, address)?;
+    Ok((dialer.connect("http/1.1").await?, dialer.origin().host().unwrap_or_default().to_owned()))
 }

@@ -41,7 +41,7 @@ pub enum Request {
     },
 }
 
-#[derive(Args, Clone, Copy, Debug)]
+#[derive(Args, Clone, Copy, Debug, Default)]
 pub struct Selection {
     /// Use the client URLs of all members instead of only --endpoints
     #[arg(long, value_name = "BOOLEAN", env = "ETCDCTL_CLUSTER", default_value_t = false)]

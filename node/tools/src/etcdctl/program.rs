@@ -4,6 +4,7 @@
 use super::{
     keys::show_get,
     page::{Page, Style},
+    perf,
 };
 use crate::{
     client::Connection,
@@ -15,7 +16,7 @@ use crate::{
     },
     snapshot::{self, save::flatten_status},
 };
-use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use quorate_web::proto::etcdserverpb::RangeResponse;
 use std::{ffi::OsString, process::ExitCode};
 
@@ -52,11 +53,37 @@ pub enum Program {
         #[arg(short, long, conflicts_with = "proposal")]
         listen: bool,
     },
+    /// Check the cluster
+    #[command(subcommand)]
+    Check(Check),
     /// Print the completion script for a shell
     Completion {
         /// Name of the shell
         shell: clap_complete::Shell,
     },
+}
+
+#[derive(Subcommand, Debug)]
+pub enum Check {
+    /// Write for a minute, and check the throughput and the latency
+    Perf(perf::Options),
+}
+
+/// The next step for a command of etcdctl that this program lacks. `words` begin with the command.
+pub fn replacement(words: &[&str]) -> Option<&'static str> {
+    Some(match words {
+        ["make-mirror", ..] => {
+            "make-mirror is missing: use that of etcd's own etcdctl, which works with Quorate. To move a whole cluster, use `quorate migrate`"
+        }
+        ["check", "datascale", ..] => {
+            "check datascale is missing: use `check perf`, and watch the metric process_resident_memory_bytes"
+        }
+        ["downgrade", ..] => {
+            "downgrade is missing: for a cluster of etcd, use etcd's own etcdctl. Quorate has no older release"
+        }
+        ["options", ..] => "options is missing: `get --help` lists the options that all commands share",
+        _ => return None,
+    })
 }
 
 /// `options` belong to the innermost command.
@@ -77,6 +104,13 @@ pub async fn run(mut connection: Connection, options: &ArgMatches, program: Prog
             );
         }
         Program::Snapshot(request) => return Box::pin(snapshot::run(&connection, request)).await,
+        Program::Check(Check::Perf(check)) => {
+            connection.command_timeout.get_or_insert(super::LONG_TIMEOUT);
+            connection.ask_password()?;
+            let mut page = Page::new(Style::from_arg_matches(options)?);
+            let result = Box::pin(perf::run(&connection.open().await?, &mut page, &check)).await;
+            return page.flush().and(result).map(|()| ExitCode::SUCCESS);
+        }
         Program::Completion { shell } => {
             return print_completions(shell, Program::command()).map(|()| ExitCode::SUCCESS);
         }
@@ -91,6 +125,13 @@ pub async fn run(mut connection: Connection, options: &ArgMatches, program: Prog
         page.flush()
     };
     let Some(value) = value else { return Box::pin(observe(&client, &name, Some(&show))).await };
-    let request = LockRequest { name: &name, value: &value, ttl_s, command: &command, prints_key: false };
+    let request = LockRequest {
+        name: &name,
+        value: &value,
+        ttl_s,
+        command: &command,
+        prints_key: false,
+        follows_etcdctl: true,
+    };
     Box::pin(hold_and_show(&client, &request, Some(&show))).await
 }

@@ -14,7 +14,7 @@ use std::{
     io,
     os::unix::process::ExitStatusExt as _,
     pin::pin,
-    process::ExitCode,
+    process::{ExitCode, Stdio},
 };
 use tokio::{
     process::Command,
@@ -32,12 +32,15 @@ struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
     /// Signals that this process ignores, for example because of `nohup`, are also ignored by the child.
+    /// But SIGINT always counts, because a shell makes the background jobs of a script ignore it.
     fn listen() -> io::Result<Self> {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let ignored = status
             .lines()
             .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-        let is_handled = |signal: &Signal| ignored.unwrap_or_default() >> (*signal as i32 - 1) & 1 == 0;
+        let is_handled = |signal: &Signal| {
+            ignored.unwrap_or_default() >> (*signal as i32 - 1) & 1 == 0 || *signal == Signal::SIGINT
+        };
         let handled = FORWARDED_SIGNALS.into_iter().filter(is_handled);
         handled
             .map(|handled| Ok((handled, signal(SignalKind::from_raw(handled as i32))?)))
@@ -70,6 +73,7 @@ pub async fn interrupted() -> io::Result<u8> {
 pub async fn run(
     command: &[OsString],
     environment: &[(&str, &str)],
+    input: Stdio,
     lost: impl Future<Output = Instant>,
 ) -> Outcome {
     let (mut lost, mut signals) = (pin!(lost), Signals::listen()?);
@@ -80,7 +84,7 @@ pub async fn run(
         });
     };
     let mut command = Command::new(program);
-    command.args(arguments).envs(environment.iter().copied());
+    command.args(arguments).envs(environment.iter().copied()).stdin(input);
     // The child gets its own process group, so that all its processes can be stopped. But if there is a
     // terminal, the child must stay in the group that can use the terminal.
     let has_group = File::open("/dev/tty").is_err();
@@ -175,11 +179,8 @@ mod tests {
     #[test]
     fn descendants_of_a_command_are_found_and_stopped() {
         let mut shell = process::Command::new("sh");
-        let mut shell = shell
-            .args(["-c", "sh -c 'sleep 60 & echo $!; wait'; :"])
-            .stdout(process::Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut shell =
+            shell.args(["-c", "sh -c 'sleep 60 & echo $!; wait'; :"]).stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         io::BufReader::new(shell.stdout.take().unwrap()).read_line(&mut line).unwrap();
         let found = process_tree(i32::try_from(shell.id()).unwrap());

@@ -37,7 +37,14 @@ pub async fn run(client: &Client, Options { name, value, ttl, command }: Options
         Some(value) => {
             hold(
                 client,
-                &LockRequest { name: &name, value: &value, prints_key: false, ttl_s: ttl, command: &command },
+                &LockRequest {
+                    name: &name,
+                    value: &value,
+                    prints_key: false,
+                    ttl_s: ttl,
+                    command: &command,
+                    follows_etcdctl: false,
+                },
             )
             .await
         }

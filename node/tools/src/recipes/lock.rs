@@ -34,6 +34,7 @@ pub async fn run(client: &Client, Options { name, ttl, command }: Options) -> Ou
             prints_key: true,
             ttl_s: ttl,
             command: &command,
+            follows_etcdctl: false,
         },
     )
     .await

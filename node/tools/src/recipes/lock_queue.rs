@@ -3,7 +3,7 @@
 
 use super::{
     child_process,
-    session::{Session, in_session},
+    session::{Ending, Session, in_session},
 };
 use crate::{
     client::{
@@ -18,7 +18,10 @@ use quorate_web::proto::etcdserverpb::{
     RangeRequest, RangeResponse,
     range_request::{SortOrder, SortTarget},
 };
-use std::{ffi::OsString, process::ExitCode};
+use std::{
+    ffi::OsString,
+    process::{ExitCode, Stdio},
+};
 use tokio::time::Instant;
 
 #[derive(Debug)]
@@ -32,6 +35,9 @@ pub struct LockRequest<'a> {
     /// The command to run as the owner. The variable `QUORATE_FENCING_TOKEN` has a number that increases with
     /// each owner.
     pub command: &'a [OsString],
+    /// As in etcdctl, the command gets no input and outlasts an election, the lock `a` also waits for `a/b`,
+    /// and a signal during the wait is an error.
+    pub follows_etcdctl: bool,
 }
 
 /// Prints the queue key of an owner instead of the default output.
@@ -44,7 +50,9 @@ pub async fn hold(client: &Client, request: &LockRequest<'_>) -> Outcome {
 }
 
 pub async fn hold_and_show(client: &Client, request: &LockRequest<'_>, show: Show<'_>) -> Outcome {
-    in_session(client, request.ttl_s, async |session| hold_in(client, request, session, show).await).await
+    let ending = if request.follows_etcdctl { Ending::AfterPatience } else { Ending::BeforeExpiry };
+    in_session(client, request.ttl_s, ending, async |session| hold_in(client, request, session, show).await)
+        .await
 }
 
 /// `None`: the session was lost before this process became the owner.
@@ -62,7 +70,10 @@ async fn hold_in(
                  at the end");
             return Ok(None);
         }
-        code = child_process::interrupted() => return Ok(Some(ExitCode::from(code?))),
+        code = child_process::interrupted() => {
+            ensure!(!request.follows_etcdctl, "context canceled");
+            return Ok(Some(ExitCode::from(code?)));
+        }
     };
     if let (Some(show), []) = (show, request.command) {
         show(&client.range(&only(&key)).await?)?;
@@ -79,7 +90,8 @@ async fn hold_in(
     let token = token.to_string();
     let environment =
         [("QUORATE_FENCING_TOKEN", &*token), ("ETCD_LOCK_KEY", &key), ("ETCD_LOCK_REV", &token)];
-    child_process::run(request.command, &environment, lost).await.map(Some)
+    let input = if request.follows_etcdctl { Stdio::null() } else { Stdio::inherit() };
+    child_process::run(request.command, &environment, input, lost).await.map(Some)
 }
 
 /// Waits until this process is the owner. Returns the revision at which its queue key was created.
@@ -101,9 +113,9 @@ async fn wait(client: &Client, request: &LockRequest<'_>, lease: i64, key: &str)
     loop {
         let found = client.range(&earlier).await?;
         let Some(before) = found.kvs.first() else { break };
-        let place = std::str::from_utf8(&before.key)
-            .ok()
-            .filter(|key| key[line.len()..].bytes().all(|digit| digit.is_ascii_hexdigit()));
+        let place = std::str::from_utf8(&before.key).ok().filter(|key| {
+            request.follows_etcdctl || key[line.len()..].bytes().all(|digit| digit.is_ascii_hexdigit())
+        });
         match place {
             Some(place) => deleted(client, place, found.header.unwrap_or_default().revision + 1).await?,
             // This key has the prefix of the lock but is not a queue key, so it is skipped.

@@ -9,7 +9,7 @@
 
 use super::{
     child_process::{self, LOST},
-    session::{Session, in_session, write_once},
+    session::{Ending, Session, in_session, write_once},
 };
 use crate::{
     client::{
@@ -26,7 +26,12 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use quorate_web::proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, ffi::OsString, process::ExitCode, time::Duration};
+use std::{
+    collections::BTreeSet,
+    ffi::OsString,
+    process::{ExitCode, Stdio},
+    time::Duration,
+};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -111,7 +116,10 @@ pub async fn run(client: &Client, request: Request) -> Outcome {
         Request::Push { name, job, priority } => push(client, &name, job, priority).await,
         // When the session ends, an unfinished job returns to its place.
         Request::Pop(pop) => {
-            in_session(client, pop.ttl, async |session| take(client, &pop, session).await).await
+            in_session(client, pop.ttl, Ending::BeforeExpiry, async |session| {
+                take(client, &pop, session).await
+            })
+            .await
         }
         Request::List { name, output } => list(client, &name, output).await,
         Request::Condition(condition) => hold(client, condition).await,
@@ -150,7 +158,9 @@ async fn take(client: &Client, pop: &Pop, session: &Session) -> Result<Option<Ex
     if pop.command.is_empty() {
         print_line(job)?;
     } else {
-        let code = child_process::run(&pop.command, &[("QUORATE_JOB", &job)], session.lost()).await?;
+        let code =
+            child_process::run(&pop.command, &[("QUORATE_JOB", &job)], Stdio::inherit(), session.lost())
+                .await?;
         if code != ExitCode::SUCCESS {
             return Ok(Some(code));
         }

@@ -1,6 +1,9 @@
 //! `quorate service`: the addresses of services, for clients and load balancers.
 
-use super::{child_process, session::Session};
+use super::{
+    child_process,
+    session::{Ending, Session},
+};
 use crate::{
     client::{
         Client, is_temporary,
@@ -19,7 +22,7 @@ use std::{
     future::{Future, pending},
     path::PathBuf,
     pin::{Pin, pin},
-    process::ExitCode,
+    process::{ExitCode, Stdio},
     time::Duration,
 };
 use tokio::{process::Command, time::sleep};
@@ -145,7 +148,7 @@ async fn register_service(client: &Client, register: Register) -> Outcome {
     let key = format!("{FOLDER}{name}/{address}");
     let value = serde_json::to_string(&Instance { address, weight })?;
     // The service runs even if it cannot be registered.
-    let mut running = pin!(child_process::run(&command, &[], pending()));
+    let mut running = pin!(child_process::run(&command, &[], Stdio::inherit(), pending()));
     loop {
         match keep_registered(client, &key, &value, ttl, running.as_mut()).await {
             Ok(Some(ended)) => return ended,
@@ -170,7 +173,7 @@ async fn keep_registered(
     mut running: Pin<&mut impl Future<Output = Outcome>>,
 ) -> Result<Option<Outcome>, Status> {
     let session = tokio::select! {
-        session = Session::open(client, ttl_s) => session?,
+        session = Session::open(client, ttl_s, Ending::BeforeExpiry) => session?,
         ended = &mut running => return Ok(Some(ended)),
     };
     let (place, lost) = (when(Vec::new(), [put(key, value, session.lease)], None), async {

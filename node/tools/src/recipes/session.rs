@@ -2,7 +2,7 @@
 
 use crate::{
     client::{
-        Channel, Client,
+        Channel, Client, is_temporary,
         requests::{is_missing, put, when},
     },
     output::Outcome,
@@ -25,6 +25,15 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 /// TTL of the marks of [`write_once`]. It is longer than the time for which a client retries a request.
 const MARK_TTL_S: u32 = 60;
 
+/// When a session counts as lost while its lease cannot be renewed.
+#[derive(Clone, Copy, Debug)]
+pub enum Ending {
+    /// A third of the TTL before the lease can expire, so that two owners never overlap.
+    BeforeExpiry,
+    /// After the TTL and `--patience`. A new leader extends all leases, so a lease survives a long election.
+    AfterPatience,
+}
+
 #[derive(Debug)]
 pub struct Session {
     client: Client,
@@ -36,7 +45,7 @@ pub struct Session {
 
 impl Session {
     /// Must be called within a `LocalSet`.
-    pub async fn open(client: &Client, ttl_s: u32) -> Result<Self, Status> {
+    pub async fn open(client: &Client, ttl_s: u32, ending: Ending) -> Result<Self, Status> {
         let asked = Instant::now();
         let request = LeaseGrantRequest { ttl: ttl_s.into(), id: 0 };
         let granted = client
@@ -47,13 +56,12 @@ impl Session {
         let (keeper, lease) = (client.clone(), granted.id);
         let ttl = Duration::from_secs(granted.ttl.unsigned_abs());
         let keeping = tokio::task::spawn_local(async move {
-            sender.send_replace(Some(keep(&keeper, lease, ttl, asked).await));
+            sender.send_replace(Some(keep(&keeper, lease, ttl, ending, asked).await));
         });
         Ok(Self { client: client.clone(), lease, end, keeper: keeping.abort_handle() })
     }
 
-    /// Completes when the lease may expire soon, and returns that time. Unless the lease is already gone, a
-    /// third of its TTL remains.
+    /// Completes when the lease may expire soon, and returns that time. See [`Ending`].
     pub async fn lost(&self) -> Instant {
         let mut end = self.end.clone();
         let expiry = end.wait_for(Option::is_some).await.ok().and_then(|end| *end);
@@ -76,10 +84,11 @@ impl Session {
 pub async fn in_session(
     client: &Client,
     ttl_s: u32,
+    ending: Ending,
     act: impl AsyncFn(&Session) -> Result<Option<ExitCode>>,
 ) -> Outcome {
     loop {
-        let session = Session::open(client, ttl_s).await?;
+        let session = Session::open(client, ttl_s, ending).await?;
         let ended = act(&session).await;
         session.close().await;
         if let Some(ended) = ended.transpose() {
@@ -91,15 +100,23 @@ pub async fn in_session(
 /// Renews a lease until that fails, and returns the time at which it may expire. `renewed` is the time at
 /// which the last renewal was requested, not answered, so that the lease is never assumed to last longer than
 /// it does.
-async fn keep(client: &Client, lease: i64, ttl: Duration, mut renewed: Instant) -> Instant {
+async fn keep(client: &Client, lease: i64, ttl: Duration, ending: Ending, mut renewed: Instant) -> Instant {
+    let limit = match ending {
+        Ending::BeforeExpiry => ttl * 2 / 3,
+        Ending::AfterPatience => ttl + client.settings().patience,
+    };
+    let mut pause = ttl / 4;
     loop {
-        sleep(ttl / 4).await;
+        sleep(pause).await;
         let asked = Instant::now();
         let renewing = client.ask_within(ttl / 6, async |channel| renew(channel, lease).await);
-        match timeout_at(renewed + ttl * 2 / 3, renewing).await {
-            Ok(Ok(left_s)) if left_s > 0 => renewed = asked,
+        match timeout_at(renewed + limit, renewing).await {
+            Ok(Ok(left_s)) if left_s > 0 => (renewed, pause) = (asked, ttl / 4),
             Ok(Ok(_)) => return asked,
-            _ => return renewed + ttl,
+            // `--patience` has passed, but a long lease is still valid.
+            Ok(Err(status)) if is_temporary(&status) => pause = Duration::ZERO,
+            Ok(Err(_)) => return renewed + ttl,
+            Err(_) => return renewed + limit + ttl / 3,
         }
     }
 }
@@ -115,7 +132,7 @@ async fn renew(channel: Channel, lease: i64) -> Result<i64, Status> {
 /// records that the write was done. The mark is under the prefix `below`, so that a permission for this
 /// prefix also covers the mark. `write` receives a unique number.
 pub async fn write_once(client: &Client, below: &str, write: impl FnOnce(i64) -> Op) -> Result<(), Status> {
-    let session = Session::open(client, MARK_TTL_S).await?;
+    let session = Session::open(client, MARK_TTL_S, Ending::BeforeExpiry).await?;
     let mark = format!("{below}/marks/{:016x}", session.lease);
     let writes = [write(session.lease), put(&mark, "", session.lease)];
     let written = client.txn(&when(vec![is_missing(&mark)], writes, None)).await;
