@@ -52,6 +52,13 @@ pub enum Fault {
     SlowDisk,
 }
 
+impl Fault {
+    /// Whether each member needs a file system of its own, which only root can mount.
+    pub fn needs_disks(self) -> bool {
+        matches!(self, Self::FullDisk | Self::SlowDisk)
+    }
+}
+
 /// One fault from its beginning to its end.
 pub struct Injection<'a> {
     testbed: &'a mut Testbed,

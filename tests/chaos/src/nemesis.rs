@@ -24,6 +24,9 @@ const BALLAST_PAUSE: Duration = Duration::from_millis(50);
 pub async fn run(options: &Options, folder: &Path) -> Result<Saved> {
     choose_server(options.server.as_deref())?;
     let mut interruption = pin!(crate::interruption()?);
+    if options.omits_disks() {
+        eprintln!("the faults full-disk and slow-disk are left out, because they need root and loop devices");
+    }
     eprintln!("starting three members; their logs are in {}", folder.display());
     let mut testbed = tokio::select! {
         biased;
@@ -41,7 +44,7 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Saved> {
             .map(|member| member.client.reconnected().with_limit(clients.patience() / 10)),
     );
     let compact = async {
-        if options.faults.contains(&Fault::Compact) { clients.compact().await } else { pending().await }
+        if options.faults().contains(&Fault::Compact) { clients.compact().await } else { pending().await }
     };
     let script = async {
         tokio::select! {
@@ -96,7 +99,7 @@ fn note_failure(clients: &Clients, error: &anyhow::Error) {
 /// Injects each kind of fault once, and then goes on until the time is over.
 async fn inject_all(options: &Options, testbed: &mut Testbed, clients: &Clients) -> Result<()> {
     let (start, mut random) = (Instant::now(), Random::new(options.seed, 0));
-    let mut missing = BTreeSet::from_iter(options.faults.iter().copied());
+    let mut missing = BTreeSet::from_iter(options.faults());
     let kinds = Vec::from_iter(missing.iter().copied().filter(|fault| *fault != Fault::Compact));
     let mut untried = kinds.clone();
     while !untried.is_empty() || start.elapsed() < options.duration() {

@@ -2,7 +2,7 @@
 
 use crate::{clients::Workload, fault::Fault};
 use clap::{ValueEnum, value_parser};
-use std::{path::PathBuf, time::Duration};
+use std::{fs::File, path::PathBuf, time::Duration};
 
 const OWN: &str = "Members that this program starts";
 const RUNNING: &str = "A cluster that runs already";
@@ -40,10 +40,9 @@ pub struct Options {
     /// Start this program, which must take the flags of etcd [default: build Quorate with --release]
     #[arg(long, value_name = "PATH", help_heading = OWN)]
     pub server: Option<PathBuf>,
-    /// Inject only these faults
+    /// Inject only these faults [default: all; without root, all but full-disk and slow-disk]
     #[arg(long, value_name = "NAMES", value_delimiter = ',', help_heading = OWN)]
-    #[arg(default_value = "kill,kill-all,pause,partition,one-way,bridge,slow,reset,compact,members,wipe")]
-    pub faults: Vec<Fault>,
+    faults: Vec<Fault>,
     /// Use TLS for clients and peers, and a login
     #[arg(long, help_heading = OWN)]
     pub secure: bool,
@@ -100,6 +99,19 @@ pub struct Check {
 impl Options {
     pub fn duration(&self) -> Duration {
         Duration::from_secs(self.seconds)
+    }
+
+    pub fn faults(&self) -> Vec<Fault> {
+        // Root in a container usually has no loop devices.
+        let can_mount = nix::unistd::geteuid().is_root() && File::open("/dev/loop-control").is_ok();
+        let all = Fault::value_variants().iter().copied();
+        let possible = all.filter(|fault| !fault.needs_disks() || can_mount);
+        if self.faults.is_empty() { possible.collect() } else { self.faults.clone() }
+    }
+
+    /// Whether the default faults lack those that need root.
+    pub fn omits_disks(&self) -> bool {
+        self.faults.is_empty() && !self.faults().into_iter().any(Fault::needs_disks)
     }
 
     pub fn rate(&self) -> u32 {

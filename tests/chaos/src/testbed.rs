@@ -48,8 +48,7 @@ impl Testbed {
             .iter_mut()
             .for_each(|member| member.client = member.client.with_limit(OPERATOR_LIMIT));
         let network = Network::insert(&mut cluster.members).await?;
-        let needs_disks =
-            options.faults.iter().any(|fault| matches!(fault, Fault::FullDisk | Fault::SlowDisk));
+        let needs_disks = options.faults().into_iter().any(Fault::needs_disks);
         let disks =
             cluster.members.iter_mut().filter(|_| needs_disks).map(Disk::insert).collect::<Result<_>>()?;
         let logs = cluster

@@ -23,7 +23,9 @@ impl Disk {
         fs::File::create(&image)?.set_len(SIZE_BYTES)?;
         programs::output(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(&image))?;
         let namespace = Namespace::create("mount", "true")?;
-        namespace.run(&["mount", "-o", "loop", &image.display().to_string(), &folder])?;
+        namespace
+            .run(&["mount", "-o", "loop", &image.display().to_string(), &folder])
+            .context("cannot mount a loop device; name --faults without full-disk and slow-disk")?;
         member.set("--data-dir", &format!("{folder}/data"));
         member.wrapper = namespace.enter();
         Ok(Self { namespace, folder })
