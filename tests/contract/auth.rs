@@ -78,6 +78,7 @@ async fn enabling_auth_requires_a_root_user_with_the_root_role() -> Result<()> {
     let before = cluster.revision().await?;
     auth.auth_enable(enable).await?;
     assert_invalid(auth.auth_enable(enable).await, NO_USER);
+    assert_invalid(auth.role_grant_permission(AuthRoleGrantPermissionRequest::default()).await, NO_USER);
     // Auth changes have their own revision, and reading it requires no token.
     let status = auth.auth_status(AuthStatusRequest {}).await?.into_inner();
     assert_eq!(

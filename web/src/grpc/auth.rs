@@ -211,7 +211,11 @@ impl<B: Backend> Service<B> {
         request: pb::AuthRoleGrantPermissionRequest,
         call: &Call,
     ) -> Result<pb::AuthRoleGrantPermissionResponse, ApiError> {
-        let permission = request.perm.and_then(permission).ok_or(AuthError::PermissionNotGiven)?;
+        let Some(permission) = request.perm.and_then(permission) else {
+            // etcd checks the caller first.
+            self.admit_root(call)?;
+            return Err(AuthError::PermissionNotGiven.into());
+        };
         let change = AuthChange::GrantPermission { role: request.name, permission };
         Ok(pb::AuthRoleGrantPermissionResponse { header: self.change_auth(change, call).await? })
     }
