@@ -77,6 +77,8 @@ impl Simulation {
         if self.world.members[member].faults.full > 0 {
             return self.world.restart_after(member, 300 * MILLISECOND);
         }
+        // The previous process may have crashed while its disk was full.
+        self.world.members[member].disk.full = false;
         let host = &self.world.members[member];
         let mut rng =
             Rng::new(self.world.schedule.seed, Purpose::Start, (member as u64) << 32 ^ host.incarnation);
