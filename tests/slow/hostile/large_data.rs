@@ -69,8 +69,14 @@ async fn a_flipped_bit_in_any_file_is_reported_or_harmless() -> Result<()> {
         let offsets = [1, end / 2, end.saturating_sub(2), end / 4, end / 4 * 3];
         for offset in offsets.into_iter().take(sized(3, 5)) {
             files::flip(&path, offset, 4)?;
-            outcomes
-                .push(serves_or_exits(&mut fixture).await.with_context(|| format!("{kind} at {offset}"))?);
+            let mut outcome = serves_or_exits(&mut fixture).await;
+            // Large files of values are checked after the start, so the member may exit during a read, but only once.
+            if outcome.as_ref().is_err_and(anyhow::Error::is::<Status>) {
+                let exit = fixture.member().wait_failure(&["this member stops", "is damaged"]).await;
+                exit.with_context(|| format!("{kind} at {offset}: {outcome:?}"))?;
+                outcome = serves_or_exits(&mut fixture).await;
+            }
+            outcomes.push(outcome.with_context(|| format!("{kind} at {offset}"))?);
             copy(&good, &data_dir)?;
         }
     }

@@ -25,10 +25,14 @@ const GROWTH_MIB_MAX: u64 = 256;
 
 #[tokio::test]
 async fn stalled_late_and_idle_watches_do_not_stop_other_clients() -> Result<()> {
+    const FILL_STEP: i64 = 50_000;
     let (behind, rounds, pause) = sized((50_000, 1, Duration::from_millis(50)), (500_000, 5, Duration::ZERO));
     let cluster = Cluster::start(Server::tested(), 3, &["--quota-backend-bytes=8589934592"]).await?;
     let filler = write(Writer::new(&cluster.addresses()), Pace::Clients(4 * WRITERS, Duration::ZERO));
-    filler.progress(behind as u64).await?;
+    // One wait for all writes would demand a speed.
+    for _ in 0..behind / FILL_STEP {
+        filler.progress(FILL_STEP as u64).await?;
+    }
     filler.stop().await?;
     let writers = write(Writer::new(&cluster.addresses()), Pace::Clients(WRITERS, pause));
     let leader = &cluster.members[cluster.leader().await?];
