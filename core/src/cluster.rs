@@ -3,7 +3,9 @@
 
 pub mod admission;
 pub mod auto_join;
+pub mod backup;
 pub mod feature_level;
 pub mod joining;
+pub mod lineage;
 pub mod start;
 pub mod survivors;

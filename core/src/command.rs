@@ -6,6 +6,7 @@
 pub mod limit;
 
 use crate::cluster::feature_level::LevelAnnouncement;
+use crate::cluster::lineage::LineageStep;
 use crate::command::limit::Limit;
 use crate::kv::auth::{AuthChange, AuthError};
 use crate::kv::mvcc::{EncodedKeyValue, Unread};
@@ -49,6 +50,8 @@ pub enum Command {
     BumpRevision(BumpRevision),
     /// Has an effect only in a cluster that has started from files.
     Import(ImportStep),
+    /// Names a new history of the data.
+    Lineage(LineageStep),
 }
 
 /// A step of a cluster that has started from files, see [`crate::machine::ImportCheck`]. It has no effect once
@@ -237,6 +240,9 @@ pub enum AlarmKind {
     /// Raised by a member whose disk is nearly full, and cleared by this member once there is room. Clients
     /// see it as `NoSpace`. A member has at most one of the two, and `NoSpace` replaces this one.
     DiskFull,
+    /// Raised if another cluster or the backup proves that this cluster has gone back in time. Clients see it as
+    /// `Corrupt`. Only an operator disarms it.
+    Superseded,
 }
 
 impl AlarmKind {
@@ -245,14 +251,17 @@ impl AlarmKind {
     pub const fn etcd_name(self) -> &'static str {
         match self {
             Self::NoSpace | Self::DiskFull => "NOSPACE",
-            Self::Corrupt => "CORRUPT",
+            Self::Corrupt | Self::Superseded => "CORRUPT",
         }
     }
 
     /// The kind as clients see it, and by which it rejects commands.
     #[must_use]
     pub const fn public(self) -> Self {
-        if matches!(self, Self::DiskFull) { Self::NoSpace } else { self }
+        match self {
+            Self::NoSpace | Self::DiskFull => Self::NoSpace,
+            Self::Corrupt | Self::Superseded => Self::Corrupt,
+        }
     }
 }
 

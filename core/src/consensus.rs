@@ -290,7 +290,10 @@ impl Consensus {
             ConsensusInput::Reconfigure(change, waiter) => {
                 self.shared.hold(Content::Change(change), waiter, out)
             }
-            ConsensusInput::Members(history) => self.shared.history = history,
+            ConsensusInput::Members(history) => {
+                self.shared.durability.learn_lineage(history.lineage);
+                self.shared.history = history;
+            }
             ConsensusInput::Read(read) => self.on_read(read, out),
             ConsensusInput::Durable(number) => self.on_durable(number, out),
             ConsensusInput::LogRead { segment, offset, bytes } => {
@@ -434,6 +437,10 @@ impl Consensus {
             led: shared.led,
             leases: LeaseClockCounts::default(),
         }
+    }
+
+    pub(crate) const fn election_timeout(&self) -> core::time::Duration {
+        self.shared.settings.election_timeout
     }
 
     /// The member that a leader should transfer leadership to: the voter with the highest priority, then

@@ -58,6 +58,7 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn core::fmt::Debug)] = named_constants! {
     crate::cluster::admission::addresses => HELLO_URLS_MAX;
     crate::cluster::auto_join => REPLACEMENTS_MAX REPLACEMENTS_PERIOD REPLACEMENT_PAUSE REPLACEMENT_PAUSE_MAX;
     crate::cluster::auto_join::applicant => CALLERS_MAX;
+    crate::cluster::lineage => FORKS_MAX;
     crate::kv::browse => PAGE_ENTRIES_MAX PAGE_KEY_BYTES;
     crate::kv::browse::search => SLICE_BYTES;
     crate::kv::mvcc::index_log => SORTED_BYTES_MAX;

@@ -32,6 +32,8 @@ number!(/// The id of a member. Displayed in hexadecimal, as in etcd.
     MemberId(u64), "{:x}");
 number!(/// The id of the cluster: eight bytes of a hash over its initial members.
     ClusterId(u64), "{:x}");
+number!(/// The random id of one history of the data, see [`crate::cluster::lineage`].
+    LineageId(u64), "{:016x}");
 number!(/// A Raft term (§5.1). Zero before the first election.
     Term(u64), "{}");
 number!(/// A position in the Raft log. The first entry has index 1.

@@ -14,12 +14,13 @@ pub use record::{RECORDS_START, WAL_VERSION, is_blank, segment_file_name};
 pub use recovery::Recovery;
 
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
+use crate::cluster::lineage::{KeptLog, LineageStep, NewLineage};
 use crate::command::{BumpRevision, Command, encode_command};
 use crate::kv::mvcc::hash::RunningHash;
 use crate::storage::WalOp;
 use crate::types::entry::{Configuration, Entry, Payload};
 use crate::types::{
-    ClusterId, Incarnation, LogId, LogIndex, MemberId, RequestId, SegmentId, StateNumber, Term,
+    ClusterId, Incarnation, LineageId, LogId, LogIndex, MemberId, RequestId, SegmentId, StateNumber, Term,
 };
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
@@ -54,6 +55,8 @@ pub enum Record {
     /// The owner from here on. Written when a member leaves all others behind, see
     /// [`Recovered::leave_others`].
     Identity(Identity),
+    /// The lineage from here on, repeated after each segment header. It outlives the loss of the state.
+    Lineage(LineageId),
 }
 
 /// The identity of a log and its hard state at the start of a segment.
@@ -119,6 +122,13 @@ impl Recovered {
         self.entries.last().map_or(self.before, |entry| entry.id).term <= BOOTSTRAP_TERM
     }
 
+    /// Records the lineage with the next write, unless the log has one.
+    pub fn learn_lineage(&mut self, lineage: Option<LineageId>) {
+        if let (None, Some(lineage)) = (self.planner.lineage(), lineage) {
+            self.planner.append(&Record::Lineage(lineage));
+        }
+    }
+
     /// Makes this member the only one of a new cluster, after the others are lost for good. All entries of
     /// its log count, committed or not. `bump_revision` raises the revision and compacts
     /// everything below, unless it is 0. [`crate::cluster::survivors::continue_alone`] checks first whether the
@@ -131,14 +141,24 @@ impl Recovered {
     /// belongs to the old cluster, so members of the new one reject it from the first moment on. The new
     /// cluster id is written first. So if only some of these records reach the disk, the member has already
     /// left the old cluster, and the operator can repeat the step.
-    pub(crate) fn leave_others(&mut self, peer_urls: Vec<String>, bump_revision: i64, level: FeatureLevel) {
+    pub(crate) fn leave_others(
+        &mut self,
+        peer_urls: Vec<String>,
+        bump_revision: i64,
+        level: FeatureLevel,
+        lineage: NewLineage,
+    ) {
         let member = self.identity.member;
+        let kept = KeptLog { cluster: self.identity.cluster, end: self.planner.end() };
         self.identity.cluster = self.identity.successor(self.incarnation);
         self.planner.append(&Record::Identity(self.identity.clone()));
+        self.planner.append(&Record::Lineage(lineage.id));
         // Starts a new term, because a configuration in the bootstrap term would count as a list of founders.
         (self.term, self.vote) = (self.term.next(), None);
         self.planner.append(&Record::HardState { term: self.term, vote: None });
         test_assert!(self.term > self.planner.end().term, "the old cluster has entries of this term");
+        // This entry is first, so that a repeated recovery never takes a new entry for one of the old cluster.
+        self.push_command(&Command::Lineage(LineageStep::Recover(lineage, kept)));
         self.push_command(&Command::AnnounceLevel(LevelAnnouncement { member, newest: level }));
         if bump_revision > 0 {
             self.push_command(&Command::BumpRevision(BumpRevision { revisions: bump_revision }));

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use quorate_core::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
+use quorate_core::cluster::lineage::{Fork, KeptLog, LineageStep, NewLineage};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, BumpRevision, Checkpointed, Command, Compact, Compare, CompareResult,
     CompareTarget, ConfirmedLog, DeleteRange, ImportStep, LEASE_TTL_MAX_S, LeaseCheckpoint, LeaseExpire,
@@ -21,7 +22,8 @@ use quorate_core::member::Rows;
 use quorate_core::storage::codec::{self, FRAME_HEADER, FrameError};
 use quorate_core::storage::{Position, Table};
 use quorate_core::types::{
-    Incarnation, KeyRange, LeaseId, LogId, LogIndex, MemberId, ReadId, RequestId, Revision, SnapshotId, Term,
+    ClusterId, Incarnation, KeyRange, LeaseId, LineageId, LogId, LogIndex, MemberId, ReadId, RequestId,
+    Revision, SnapshotId, Term, WallMs,
 };
 use quorate_core::v2;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -185,6 +187,7 @@ fn command_number(command: &Command) -> u8 {
         Command::AnnounceLevel(_) => 14,
         Command::BumpRevision(_) => 15,
         Command::Import(_) => 16,
+        Command::Lineage(_) => 17,
     }
 }
 
@@ -519,6 +522,21 @@ fn commands() -> Vec<Command> {
         Command::Import(ImportStep::Begin { token_key: "key".into() }),
         Command::Import(ImportStep::Report { member: MemberId(0xb), hash: 7 }),
     ]
+    .into_iter()
+    .chain(lineage_commands())
+    .collect()
+}
+
+fn lineage_commands() -> Vec<Command> {
+    let new = NewLineage { id: LineageId(0xc), began: WallMs(1_000) };
+    let log = KeptLog { cluster: ClusterId(7), end: id(3, 300) };
+    let fork = Fork { parent: Some(LineageId(0xd)), revision: Revision(9), log: Some(log) };
+    let alarm = Alarm { member: MemberId(0), kind: AlarmKind::Superseded };
+    vec![
+        Command::Lineage(LineageStep::Draw(new, vec![fork])),
+        Command::Lineage(LineageStep::Recover(new, log)),
+        Command::Alarm(AlarmChange { alarm, active: true }),
+    ]
 }
 
 #[test]
@@ -637,7 +655,7 @@ fn a_new_field_needs_a_new_version_and_old_bytes_stay_readable() {
 
 #[test]
 fn every_command_in_the_log_keeps_its_bytes() {
-    assert_all_shown(&commands(), command_number, 17);
+    assert_all_shown(&commands(), command_number, 18);
     insta::assert_snapshot!(page(&commands()));
 }
 

@@ -326,7 +326,7 @@ impl<'a> Import<'a> {
     ///
     /// # Errors
     /// The file is damaged, or the disk fails.
-    pub fn take_all(&mut self, database: &Database<DatabaseFile>, progress: &dyn Fn(u64)) -> Result<()> {
+    pub fn take_all(&mut self, database: &Database<impl FileBytes>, progress: &dyn Fn(u64)) -> Result<()> {
         let Self { importer, store, .. } = self;
         let taken = importer.take_all(database, &mut |batch| {
             store.write(batch)?;

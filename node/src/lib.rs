@@ -37,7 +37,8 @@ fn exit(code: i32) -> ! {
 ///
 /// # Panics
 /// If the system provides none, because no secret can be kept then.
-fn random<const N: usize>() -> [u8; N] {
+#[must_use]
+pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).expect("the system's random numbers");
     bytes

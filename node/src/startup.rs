@@ -4,7 +4,9 @@
 mod applicant;
 mod banner;
 mod discovery;
+mod force;
 pub(crate) mod join;
+mod outdated;
 pub mod own_backup;
 mod peers;
 pub mod recover;
@@ -18,6 +20,7 @@ mod stand_in;
 mod token_keys;
 
 use crate::{
+    clock::Clock,
     import::{self, etcd_data},
     limits::descriptors,
     net::{
@@ -25,11 +28,12 @@ use crate::{
         tls::{Acceptor, check_files, self_signed},
         transport::PeerTls,
     },
+    random,
     storage::{aside, data_dir::DataDir, keep_files_private},
     telemetry::{member_names::MEMBER_NAMES, threads},
     url::Url,
 };
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail};
 use discovery::FirstMembers;
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use quorate_config::{
@@ -38,8 +42,8 @@ use quorate_config::{
     tls::TlsSettings,
 };
 use quorate_core::{
-    cluster::{admission::REMOVED, survivors},
-    types::MemberId,
+    cluster::{admission::REMOVED, lineage::NewLineage, survivors},
+    types::{LineageId, MemberId},
 };
 use recover::{Flags, RecoveredMember};
 use stand_in::StandIn;
@@ -79,7 +83,9 @@ pub fn run(config: Config, restore_backup: restore::Restore) -> Result<()> {
         target: "quorate", budget_bytes = config.memory.bytes, derived_from = %config.memory.because,
         "memory budget for buffers and caches (--memory-budget-bytes)"
     );
-    let joined = if config.auto_join && config.force_new_cluster.is_none() {
+    let forced = force::requested(&config, &directory)?;
+    let joined = if config.auto_join && forced.is_none() {
+        sockets.clients.iter().chain(&sockets.http_clients).for_each(Endpoint::refuse_connections);
         applicant::recover_or_join(&config, &directory, &sockets.peers, &tls.peers, &system)?
     } else {
         None
@@ -108,16 +114,19 @@ pub fn run(config: Config, restore_backup: restore::Restore) -> Result<()> {
         log_removed(&directory, recovered.identity.member);
         return Ok(());
     }
-    if let Some(bump_revision) = config.force_new_cluster.filter(|_| !recovered.founded) {
+    if let Some(bump_revision) = forced.filter(|_| force::has_data(&recovered)) {
         let peer_urls = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
         if leave_others(&mut recovered, Some(peer_urls), bump_revision)? {
             tracing::warn!(
                 target: "quorate", member_id = %recovered.identity.member,
                 cluster_id = %recovered.identity.cluster,
                 "continuing as a new cluster of one (--force-new-cluster): never start the other members \
-                 with their old data again, and remove the flag before you add members"
+                 with their old data again"
             );
         }
+    }
+    if let Some(reason) = outdated::reason(&directory, &recovered.identity)? {
+        bail!(reason);
     }
     system.block_on(serve::serve(config, directory, recovered, sockets, tls, stand_in))
 }
@@ -173,6 +182,7 @@ fn open_directory(config: &Config) -> Result<DataDir> {
     // The state store creates files with default permissions. The mask is set after the sockets are bound,
     // because other users may need access to a Unix socket.
     keep_files_private();
+    own_backup::master_key::announce_sharing(config);
     import::require_finished_restore(&config.data_dir)?;
     etcd_data::take_over(config)?;
     let mut directory = DataDir::open(&config.data_dir, config.wal_dir.as_deref())?;
@@ -270,8 +280,11 @@ fn warn_of_ignored_flags(config: &Config, flags: &Flags<'_>, recovered: &Recover
     );
 }
 
-/// As [`survivors::continue_alone`]. If the operator leaves `--force-new-cluster` set, the next start changes
-/// nothing while the member is still alone, except that it bumps the revision again.
+fn new_lineage() -> NewLineage {
+    NewLineage { id: LineageId(u64::from_le_bytes(random())), began: Clock.now().wall }
+}
+
+/// As [`survivors::continue_alone`].
 ///
 /// # Errors
 /// The member cannot continue alone: see [`survivors::AloneError`].
@@ -280,8 +293,9 @@ pub fn leave_others(
     peer_urls: Option<Vec<String>>,
     bump_revision: i64,
 ) -> Result<bool> {
-    let RecoveredMember { log, machine, identity, .. } = recovered;
-    let has_changed = survivors::continue_alone(log, machine, peer_urls, bump_revision);
+    let RecoveredMember { log, machine, identity, announced, .. } = recovered;
+    let has_changed = survivors::continue_alone(log, machine, peer_urls, bump_revision, new_lineage());
+    announced.lineage = log.planner.lineage();
     identity.clone_from(&log.identity);
     Ok(has_changed?)
 }

@@ -50,6 +50,7 @@ backup:
 
 restore:
   from: "" # a new cluster starts with the newest data of this backup
+  at: "" # an earlier revision, time or restore point, as a string
   bumpRevision: 1000000000 # skips the revisions that clients may have seen; 0 keeps the history
 
 # The object storage for `backup` and `restore`.

@@ -148,6 +148,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the files and connections that it may open"
           runbook_url: DOCS/guides/alerts.md#quoratefilesrunout
+      - alert: quorateRestored
+        expr: time() - max by (job) (quorate_restored_timestamp_seconds{job=~".*(etcd|quorate).*"} > 0) < 3600
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the cluster was restored or recovered, and may have lost writes"
+          runbook_url: DOCS/guides/alerts.md#quoraterestored
+      - alert: quorateMemberReplaced
+        expr: time() - max by (job) (quorate_replaced_timestamp_seconds{job=~".*(etcd|quorate).*"} > 0) < 3600
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "a member had no usable data, and has replaced itself"
+          runbook_url: DOCS/guides/alerts.md#quoratememberreplaced
 
   - name: quorate-backup
     rules:
@@ -186,3 +200,10 @@ groups:
         annotations:
           summary: "the last successful trial restore of the backup was {{ $value | humanizeDuration }} ago"
           runbook_url: DOCS/guides/alerts.md#quoratebackupunverified
+      - alert: quorateBackupRefused
+        expr: quorate_backup_refused > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "the backup has data that the cluster lacks, and saves nothing"
+          runbook_url: DOCS/guides/alerts.md#quoratebackuprefused

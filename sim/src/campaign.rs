@@ -13,7 +13,7 @@ use crate::campaign::mutants::{COMMAND, Mutants, failing_regression, find_all};
 use crate::campaign::progress::{Campaign, Merged, Progress};
 use crate::campaign::shrink::shrink;
 use crate::campaign::totals::Totals;
-use crate::engine::jobs::run_each;
+use crate::engine::jobs::{find_first, run_each};
 use crate::engine::run::run;
 use crate::engine::simulation::Outcomes;
 use crate::explore;
@@ -62,6 +62,9 @@ fn execute(arguments: &Arguments, mutants: Option<&Mutants>) -> Result<u8, Strin
     }
     if let Some(seeds) = &arguments.seeds {
         return run_many(seeds, arguments);
+    }
+    if let Some(seeds) = &arguments.sites {
+        return Ok(run_sites(seeds, arguments));
     }
     if !arguments.merge.is_empty() {
         let shards: Result<Vec<_>, _> = arguments.merge.iter().map(|file| Progress::load(file)).collect();
@@ -188,6 +191,15 @@ fn verdict(schedule: &Schedule, outcomes: &Outcomes, arguments: &Arguments) -> O
     }
     let again = arguments.check.then(|| run(schedule, arguments.without_checker, None).hash)?;
     (again != outcomes.hash).then(|| format!("two runs have different traces: {} and {again}", outcomes.hash))
+}
+
+fn run_sites(seeds: &Range<u64>, arguments: &Arguments) -> u8 {
+    let Some((seed, violation)) = find_first(seeds.clone(), arguments.jobs, crate::site::run) else {
+        println!("no violation found");
+        return CLEAN;
+    };
+    println!("seed {seed}: violation of {}: {}", violation.checker, violation.text.words);
+    VIOLATION
 }
 
 fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {

@@ -7,6 +7,7 @@
 //! - `faults`: the schedule of a seed, and the injection of its faults
 //! - `checks`: invariants after every step, and the history of a run against the committed log
 //! - `campaign`: the command line, many seeds in parallel, mutants, shrinking, and exports
+//! - `site`: the second part of each run, with several clusters, old disks and backups
 //! - `explore`: every state of three consensus actors within a small scope
 //! - `recording`: the events of a run in words, on request
 //! - `report`: the explanation of a run from its recording, as text and as a page
@@ -36,6 +37,8 @@ mod report;
 #[cfg(all(test, madsim))]
 #[path = "../../core/tests/support/seeds.rs"]
 mod seeds;
+#[cfg(madsim)]
+mod site;
 #[cfg(all(test, madsim))]
 mod tests;
 

@@ -229,6 +229,7 @@ metrics:
      process_cpu_seconds_total, process_start_time_seconds, quorate_wal_kept_bytes,
      quorate_snapshot_sent_bytes_total, quorate_snapshot_received_bytes_total,
      quorate_snapshot_installed_total, quorate_state_differed_total, quorate_feature_level,
+     quorate_replaced_timestamp_seconds, quorate_restored_timestamp_seconds,
      quorate_state_undecided_total]
   metrics_have_etcd_types_labels_and_buckets:
     [etcd_server_apply_duration_seconds, etcd_server_range_duration_seconds,
@@ -267,7 +268,8 @@ metrics:
   a_client_that_floods_a_member_does_not_block_small_puts_of_others: [quorate_requests_delayed_total]
   the_metrics_file_shows_times_and_failures:
     [quorate_backup_changes_saved_until_timestamp_seconds, quorate_backup_snapshot_timestamp_seconds,
-     quorate_backup_verified_timestamp_seconds, quorate_backup_errors_total, quorate_backup_failing]
+     quorate_backup_verified_timestamp_seconds, quorate_backup_errors_total, quorate_backup_failing,
+     quorate_backup_refused]
   an_unreachable_collector_delays_no_request: [quorate_spans_total, quorate_spans_dropped_total]
   a_full_queue_drops_lines_and_the_next_one_counts_them:
     [quorate_audit_lines_total, quorate_audit_lines_lost_total]

@@ -77,8 +77,10 @@ async fn recover(size: usize) -> Result<()> {
     let others = || (0..size).filter(|index| *index != best);
     others().try_for_each(|index| cluster.members[index].spawn())?;
     for index in others() {
-        cluster.members[index].wait_end().await?;
-        assert_contains(&cluster.members[index].log_text()?, &[REMOVED]);
+        // A member with a longer log than the survivor fails, so that an operator can save its data.
+        let text =
+            if cluster.members[index].wait_end().await?.success() { REMOVED } else { "was left behind" };
+        assert_contains(&cluster.members[index].log_text()?, &[text]);
     }
     check_content(&cluster.members[best], &expected).await?;
 

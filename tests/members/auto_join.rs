@@ -1,5 +1,7 @@
 //! Members with `--auto-join` replace themselves, and follow their list of members.
 
+mod lineages;
+
 use harness::{
     authority::Authority,
     files,
@@ -10,7 +12,8 @@ use harness::{
 };
 use std::{collections::BTreeSet, fs};
 
-const FLAGS: [&str; 3] = ["--auto-join", "--heartbeat-interval=50", "--election-timeout=500"];
+const FLAGS: [&str; 4] =
+    ["--auto-join", "--initial-cluster-token=own", "--heartbeat-interval=50", "--election-timeout=500"];
 const WAITING: &str = "waiting for the other members";
 
 fn wipe(member: &mut Member) -> Result<()> {
@@ -173,12 +176,14 @@ async fn strangers_twins_and_an_empty_majority_wait_and_say_why() -> Result<()> 
     let mut twin = cluster.members[2].twin();
     twin.set("--data-dir", &cluster.path("twin"));
     twin.set("--listen-peer-urls", &format!("https://{}", free_address()?));
-    twin.set("--listen-client-urls", &format!("http://{}", free_address()?));
+    let clients = free_address()?;
+    twin.set("--listen-client-urls", &format!("http://{clients}"));
     let probes = Client::new(&free_address()?);
     twin.set("--listen-metrics-urls", &format!("http://{probes}"));
     twin.spawn()?;
     twin.wait_logged(&[WAITING, "still runs there"]).await?;
     assert_eq!([probes.get_page("/livez")?.0, probes.get_page("/readyz")?.0], [200, 503]);
+    assert!(std::net::TcpStream::connect(&clients).is_err(), "a waiting process takes clients");
     assert!(probes.get_page(&"/long".repeat(4_000)).is_err());
     assert!(twin.stop().await?.success());
     show_to_peers(&mut twin, &authority.issue("stranger")?);

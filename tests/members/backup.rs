@@ -203,11 +203,9 @@ async fn a_member_with_tls_and_users_backs_up_and_restores_itself() -> Result<()
     // Neither a higher revision nor a compaction hides the mistake.
     eventually("a write succeeds", async || Ok(Some(cluster.set("k", "mistaken").await?))).await?;
     let revision = cluster.set("k", "mistaken").await?;
-    cluster.members[0]
-        .wait_logged(&["is the backup of another", &format!("have revision {revision} ")])
-        .await?;
     cluster.compact(revision).await?;
-    cluster.members[0].wait_logged(&["may be the backup of another cluster"]).await?;
+    cluster.members[0].restart().await?;
+    eventually("the backup is refused", async || Ok(cluster.metric("quorate_backup_refused")? > 0.0)).await?;
 
     wipe(cluster)?;
     cluster.members[0].set("--restore-from", &format!("{directory}-missing"));

@@ -1,6 +1,8 @@
 //! `quorate snapshot`: saves a snapshot of a running cluster, and restores a member from it.
 
 mod continuous;
+mod damage;
+mod lineages;
 
 use harness::{
     backup::{restore, save},

@@ -12,9 +12,13 @@ use harness::{
     watcher::Watcher,
 };
 
+fn put(number: usize) -> PutRequest {
+    numbered_put(number, 6_400, 100)
+}
+
 /// Writes small values. Each write creates its own revision.
 fn write(writer: Writer, pace: Pace) -> Load {
-    Load::start(pace, async move |_, number| writer.put(&numbered_put(number, 6_400, 100), number).await)
+    Load::start(pace, async move |_, number| writer.put(&put(number), number).await)
 }
 
 /// Opens a stream with watches on one key each. Their ids count from 0.

@@ -124,12 +124,18 @@ impl Backup {
         eventually("the backup has everything", is_current).await.with_context(|| self.process.last_lines())
     }
 
-    /// The newest file of changes in the first history.
-    pub fn newest_changes(&self) -> Result<PathBuf> {
-        let files =
-            fs::read_dir(format!("{}/history-0001", self.directory))?.collect::<Result<Vec<_>, _>>()?;
-        let changes = files.iter().filter(|file| file.file_name().to_string_lossy().starts_with("changes-"));
-        changes.map(fs::DirEntry::path).max().context("the backup has no file of changes")
+    /// The objects of a kind, such as `changes`, oldest first.
+    pub fn objects(&self, kind: &str) -> Result<Vec<PathBuf>> {
+        let mut files = crate::files::list(self.directory.as_ref())?;
+        files.retain(|file| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with(kind)));
+        Ok(files)
+    }
+
+    /// Waits until the backup refuses its cluster, and returns the flag that ends the refusal.
+    pub async fn wait_refused(&self, reason: &str) -> Result<String> {
+        let log = self.process.wait_logged(&[reason, "add --accept "]).await?;
+        let code = log.split("--accept ").nth(1).and_then(|rest| rest.split(' ').next());
+        Ok(format!("--accept={}", code.context("no code")?))
     }
 
     /// Restores a revision or a time, and starts Quorate on the result, in the folder of a cluster.

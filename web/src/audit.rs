@@ -11,10 +11,15 @@ use crate::{
     limits::connection::{Connection, remote_addr},
 };
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
-use quorate_core::{command::RequestError, kv::auth::AuthError, types::Revision};
+use quorate_core::{
+    command::RequestError,
+    kv::auth::AuthError,
+    types::{Revision, entry::MembershipChange},
+};
 use serde::Serialize;
 use std::{
     mem,
+    net::SocketAddr,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -139,6 +144,24 @@ impl AuditLog {
         self.push(&line, is_unauthenticated);
     }
 
+    /// Adds the line of a membership change that no client has asked for.
+    pub(crate) fn write_join(&self, change: &MembershipChange, name: &str, from: Option<SocketAddr>) {
+        let mut about = vec![format!("name {name}")];
+        let (method, member) = match change {
+            MembershipChange::Join { member, peer_urls, replaced } => {
+                about.extend(peer_urls.iter().map(|url| format!("member at {url}")));
+                about.extend(replaced.map(|old| format!("replaced member {old}")));
+                ("auto-join/MemberAdd", member)
+            }
+            MembershipChange::Graduate(member) => ("auto-join/MemberPromote", member),
+            _ => return,
+        };
+        about.insert(0, format!("member {member}"));
+        let ts = OffsetDateTime::now_utc().format(&Rfc3339).unwrap_or_default();
+        let remote_addr = remote_addr(from);
+        self.push(&Line { ts, remote_addr, method, about: &about, outcome: "ok", ..Line::default() }, false);
+    }
+
     fn push(&self, line: &Line<'_>, is_unauthenticated: bool) {
         let mut bytes = serde_json::to_vec(line).expect("strings and numbers can always be encoded");
         bytes.push(b'\n');
@@ -167,7 +190,7 @@ impl AuditLog {
     }
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct Line<'a> {
     ts: String,

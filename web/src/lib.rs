@@ -46,7 +46,12 @@ pub use metrics::{
     request_kind::RequestKind,
     slow_request::{RequestOutcome, SlowRequest},
 };
-pub use observations::{Event, Observations, json::HexId, reports::AskMember, symptoms::ExpiringCertificate};
+pub use observations::{
+    Event, Observations,
+    json::HexId,
+    reports::AskMember,
+    symptoms::{BackupHealth, ExpiringCertificate},
+};
 pub use ops::metrics::prometheus_text;
 pub use options::{
     METADATA_BYTES, Options, SNAPSHOTS_MAX, STREAM_BYTES, Versions, cors::Cors, hosts::Hosts,

@@ -11,7 +11,7 @@ use self::revision_times::{Period, RevisionTimes};
 use self::{
     json::{HexId, milliseconds, now_ms},
     samples::{Samples, Timed, push},
-    symptoms::{ExpiringCertificate, Symptoms},
+    symptoms::{BackupHealth, ExpiringCertificate, Symptoms},
 };
 use crate::{limits::connection::remote_addr, metrics::slow_request::SlowRequest};
 use quorate_core::{
@@ -134,6 +134,9 @@ struct Recent {
     peers: BTreeSet<HexId>,
     dial_errors: BTreeMap<HexId, String>,
     certificate: Option<ExpiringCertificate>,
+    backup: Option<BackupHealth>,
+    /// The time and the name of the last member that has replaced itself.
+    replaced: Option<(u64, String)>,
 }
 
 impl Default for Observations {
@@ -219,6 +222,21 @@ impl Observations {
     /// Must be called before and after each batch of writes to the WAL, to detect a disk that hangs.
     pub fn wal_progressed(&self) {
         self.0.wal_progress.fetch_add(1, Relaxed);
+    }
+
+    /// Sets the state of the backup; `None` unless this member must run it.
+    pub fn set_backup(&self, backup: Option<BackupHealth>) {
+        self.recent().backup = backup;
+    }
+
+    pub(crate) fn note_replacement(&self, name: &str) {
+        self.recent().replaced = Some((now_ms(), name.to_owned()));
+    }
+
+    /// The Unix time at which this process has last accepted the replacement of a member, or 0.
+    #[must_use]
+    pub fn replaced_at_ms(&self) -> u64 {
+        self.recent().replaced.as_ref().map_or(0, |(at_ms, _)| *at_ms)
     }
 
     /// Sets the certificate that expires first, if any expires soon.
@@ -310,7 +328,10 @@ impl Observations {
     pub(crate) fn symptoms(&self, quota_bytes: i64) -> Symptoms {
         let certificate = self.recent().certificate.clone();
         let dial_errors = self.recent().dial_errors.clone().into_iter().collect();
-        Symptoms { certificate, dial_errors, ..Symptoms::of(&self.samples(), quota_bytes) }
+        let backup = self.recent().backup;
+        let replaced =
+            self.recent().replaced.clone().map(|(at_ms, name)| (now_ms().saturating_sub(at_ms), name));
+        Symptoms { backup, replaced, certificate, dial_errors, ..Symptoms::of(&self.samples(), quota_bytes) }
     }
 
     pub(crate) fn samples(&self) -> MutexGuard<'_, Samples> {

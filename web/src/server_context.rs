@@ -22,6 +22,7 @@ use crate::{
     spans::SpanSource,
 };
 use prometheus_client::registry::Registry;
+use quorate_core::types::entry::MembershipChange;
 use quorate_core::{
     command::{RequestError, limit::Limit},
     types::LeaseId,
@@ -136,6 +137,17 @@ impl ServerContext {
     #[must_use]
     pub fn observations(&self) -> &Observations {
         &self.0.observations
+    }
+
+    /// For the host: records a change that the member `name` has asked for by itself (`--auto-join`). `from` is the
+    /// address of its request.
+    pub fn note_join(&self, change: &MembershipChange, name: &str, from: Option<std::net::SocketAddr>) {
+        if matches!(change, MembershipChange::Join { replaced: Some(_), .. }) {
+            self.observations().note_replacement(name);
+        }
+        if let Some(audit) = self.audit() {
+            audit.write_join(change, name, from);
+        }
     }
 
     /// For the host: lets the console reach the other members. Only the first call has an effect.

@@ -121,8 +121,9 @@ fn alarms<R: StateReader>(view: &View<R>) -> Vec<Row> {
         put_number(number_tag(2), alarm_number(alarm.kind), &mut key);
         (key, Vec::new())
     };
-    // A restored cluster has other disks, and no member that would clear the alarm for this one.
-    let lasting = view.alarms().iter().filter(|alarm| alarm.kind != AlarmKind::DiskFull);
+    // A restored cluster has other disks, and no member that would clear the alarm for this one. It also has
+    // a lineage of its own, which nothing supersedes.
+    let lasting = view.alarms().iter().filter(|alarm| alarm.kind == alarm.kind.public());
     let mut rows: Vec<Row> = lasting.map(row).collect();
     rows.sort_unstable();
     rows
@@ -131,7 +132,7 @@ fn alarms<R: StateReader>(view: &View<R>) -> Vec<Row> {
 pub(super) const fn alarm_number(kind: AlarmKind) -> i64 {
     match kind {
         AlarmKind::NoSpace | AlarmKind::DiskFull => 1,
-        AlarmKind::Corrupt => 2,
+        AlarmKind::Corrupt | AlarmKind::Superseded => 2,
     }
 }
 

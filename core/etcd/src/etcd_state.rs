@@ -1,6 +1,7 @@
 //! Reads the contents of an etcd database, except its keys.
 
-use crate::buckets::{Bucket, alarm_number, permission_number};
+use crate::Versions;
+use crate::buckets::{self, Bucket, alarm_number, permission_number};
 use crate::history::Sample;
 use crate::import::parse_change_key;
 use crate::reader::{Database, FileBytes, FileDamage};
@@ -14,10 +15,21 @@ use bytes::Bytes;
 use quorate_core::command::{Alarm, AlarmKind};
 use quorate_core::kv::auth::{Auth, AuthRevision, Permission, PermissionKind, User, UserId};
 use quorate_core::kv::lease::Lease;
-use quorate_core::kv::mvcc::RunningHash;
+use quorate_core::machine::View;
+use quorate_core::storage::StateReader;
 use quorate_core::storage::protobuf::{Field, fields};
 use quorate_core::types::{KeyRange, LeaseId, LogId, LogIndex, MemberId, Revision, Term};
 use quorate_core::v2::{EtcdStore, NodeChanges};
+
+const USERS_AND_ALARMS: [Bucket; 4] = [Bucket::Alarm, Bucket::Auth, Bucket::AuthRoles, Bucket::AuthUsers];
+
+/// Encodes the rows that a snapshot has for users, roles and alarms.
+#[must_use]
+pub fn users_and_alarms<R: StateReader>(view: &View<R>) -> Vec<u8> {
+    let versions = Versions { cluster: String::new(), storage: String::new() };
+    let tables = USERS_AND_ALARMS.map(|bucket| Vec::from_iter(buckets::rows(view, bucket, None, &versions)));
+    postcard::to_allocvec(&tables).expect("bytes can always be encoded")
+}
 
 /// The contents of a database, except its keys.
 #[derive(Clone, Debug)]
@@ -92,14 +104,14 @@ impl EtcdState {
         Auth::imported(self.is_auth_enabled, self.auth_revision, self.roles.clone(), self.users.clone())
     }
 
-    /// A hash of the content that changes without a new revision, except leases: users, roles, alarms and the
-    /// v2 tree.
-    #[must_use]
-    pub fn unversioned_hash(&self) -> u64 {
-        let mut hash = RunningHash::default();
-        self.auth().hash_into(&mut hash);
-        hash.encoded(&(&self.alarms, &self.v2_rows));
-        (hash.value() >> 64) as u64
+    /// Replaces users, roles and alarms by the result of [`users_and_alarms`]. `None` if it is malformed.
+    pub fn replace_users_and_alarms(&mut self, encoded: &[u8]) -> Option<()> {
+        let tables: [Vec<(&[u8], &[u8])>; 4] = postcard::from_bytes(encoded).ok()?;
+        (self.is_auth_enabled, self.users, self.roles, self.alarms) = Default::default();
+        for (bucket, rows) in USERS_AND_ALARMS.into_iter().zip(tables) {
+            rows.into_iter().try_for_each(|(key, value)| self.take(bucket, key, value))?;
+        }
+        Some(())
     }
 
     /// Whether the v2 store has the true members, as in etcd 3.4 and 3.5. Their bucket `members` can be wrong.
@@ -127,8 +139,11 @@ impl EtcdState {
         self.leases.iter().map(|(id, lease)| (*id, lease.ttl_s)).collect()
     }
 
-    /// Applies the next sample after this state.
+    /// Applies the leases and v2 keys of the next sample.
     pub fn apply(&mut self, sample: Sample) {
+        if sample.previous.0 == 0 {
+            (self.leases, self.v2_rows) = Default::default();
+        }
         for (lease, ttl_s) in sample.leases {
             match ttl_s {
                 Some(ttl_s) => self.grant(lease, ttl_s),

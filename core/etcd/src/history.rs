@@ -15,7 +15,7 @@ use alloc::{collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
 use quorate_core::kv::mvcc::{KeyValue, KeyValueRef};
 use quorate_core::storage::codec::{self, FRAME_HEADER, FrameError};
-use quorate_core::types::{ClusterId, LeaseId, Revision, RevisionId, WallMs};
+use quorate_core::types::{LeaseId, Revision, RevisionId, WallMs};
 use serde::{Deserialize, Serialize};
 
 /// The version of a record's frame.
@@ -47,11 +47,15 @@ pub enum HistoryRecord {
     Sealed(Bytes),
 }
 
-/// How the leases and the v2 tree differ from those of the previous sample, or else of the snapshot.
+/// How the leases and the v2 tree differ from those of the previous sample.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Sample {
-    /// Describes the snapshot together with all samples up to this one. Time and revision were read last.
+    /// Describes the content after this sample. Time and revision were read last.
     pub result: Base,
+    /// The time of the previous sample; 0 if this one has the whole content.
+    pub previous: WallMs,
+    /// [`crate::users_and_alarms`], if they have changed. Empty if they are unknown.
+    pub users: Option<Bytes>,
     /// TTLs in seconds; `None` for a lease that has ended.
     pub leases: Vec<(LeaseId, Option<i64>)>,
     /// `None` for a deleted row.
@@ -108,8 +112,6 @@ pub fn change_row(id: RevisionId, change: &KeyValue, is_delete: bool) -> (Bytes,
 /// A snapshot within an unbroken history, or the result of a [`Sample`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Base {
-    /// The cluster from which the backup has read it.
-    pub cluster: ClusterId,
     /// The cluster's newest revision at that moment.
     pub revision: Revision,
     /// -1 if the cluster had never been compacted.
@@ -120,7 +122,7 @@ pub struct Base {
     pub verified: Option<WallMs>,
     /// A hash of what the cluster has told about its users, roles and alarms just before the snapshot.
     pub status: u64,
-    /// [`crate::EtcdState::unversioned_hash`]
+    /// A hash of the v2 tree.
     pub unversioned: u64,
     /// The last moment at which the cluster certainly had the content of the previous base.
     pub previous_until: Confirmation,

@@ -11,12 +11,14 @@
 use crate::buckets::Bucket;
 use crate::etcd_state::EtcdState;
 use crate::reader::{Database, FileBytes, FileDamage, Visit};
+use alloc::vec::Vec;
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     format,
     string::String,
 };
 use bytes::Bytes;
+use quorate_core::cluster::lineage::Fork;
 use quorate_core::command::MemberAttributes;
 use quorate_core::kv::mvcc::KeyValueRef;
 use quorate_core::machine::{ImportWriter, Imported, ImportedVersion};
@@ -55,6 +57,8 @@ pub struct Destination {
     pub attributes: BTreeMap<MemberId, MemberAttributes>,
     /// Ids that no new member may use.
     pub removed: BTreeSet<MemberId>,
+    /// The ancestors of a restored cluster. Empty if the import continues a cluster of etcd.
+    pub forks: Vec<Fork>,
     /// Number of revisions without changes to add after the newest one.
     pub bump_revision: i64,
     /// Marks all revisions through the newest one as compacted.
@@ -182,6 +186,7 @@ impl Importer {
             configuration: &to.configuration,
             attributes: &to.attributes,
             removed: &to.removed,
+            forks: &to.forks,
             alarms: &state.alarms,
             leases: &state.leases,
             auth: &state.auth(),

@@ -36,8 +36,8 @@ mod walk;
 
 pub use etcd_log::{EtcdEntry, EtcdLog};
 pub use etcd_snapshot::{EtcdSnapshot, MemberChange, MemberChangeKind};
-pub use etcd_state::EtcdState;
-pub use hash::hash_of_etcd;
+pub use etcd_state::{EtcdState, users_and_alarms};
+pub use hash::{hash_of_empty_etcd, hash_of_etcd};
 pub use history::{
     Base, Confirmation, HistoryRecord, Sample, UNCONFIRMED_MS_MAX, bases_for, change_row, first_kept,
 };

@@ -6,13 +6,15 @@
 //! uses the identity that the process claims, the replicated list of members, and earlier connections.
 
 pub(crate) mod addresses;
+mod dismissal;
 mod own_log;
 mod roster;
 
-use crate::types::{ClusterId, Incarnation, LogId, MemberId, Monotonic};
+use crate::types::{ClusterId, Incarnation, LineageId, LogId, MemberId, Monotonic};
 pub use addresses::Addresses;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::time::Duration;
+pub use dismissal::Dismissal;
 pub use own_log::OwnLog;
 pub use roster::{Announced, ClusterMember, ClusterMembers, Roster};
 use serde::{Deserialize, Serialize};
@@ -34,7 +36,7 @@ pub enum Channel {
 }
 
 /// The cluster, member, release of Quorate and incarnation that a process claims.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct PeerIdentity {
     pub cluster: ClusterId,
@@ -48,6 +50,14 @@ pub struct PeerIdentity {
     pub fresh: bool,
     /// See [`OwnLog::proven`].
     pub log_end: LogId,
+    /// `None` until the process has learned it.
+    pub lineage: Option<LineageId>,
+    /// See [`Roster::is_imported`].
+    pub is_imported: bool,
+    /// The process knows a leader, so a majority of its cluster is alive.
+    pub has_leader: bool,
+    /// A checksum of the cluster token. Only with `--auto-join`, which needs a token of its own.
+    pub token: Option<u32>,
 }
 
 /// Why a process may not act as a member.
@@ -73,13 +83,22 @@ pub enum AdmissionError {
          member that has lost its data"
     )]
     OtherCluster { member: MemberId, ours: ClusterId, theirs: ClusterId },
-    /// A surviving member has founded this cluster with the data of an earlier cluster, to which the checked
-    /// process still belongs. The process gets the error for a removed member.
+    /// The flags of both clusters are equal, but their data is not.
     #[error(
-        "member {member} of cluster {theirs} was left behind: another member has continued alone as \
-         cluster {ours}"
+        "lineage mismatch: members {0} and {1} have the same cluster ID, but the data of different clusters. One of \
+         these clusters has started on empty disks, or was restored. Check that all volumes are mounted. Then stop \
+         the members with the unwanted data, and replace them"
     )]
-    LeftBehind { member: MemberId, ours: ClusterId, theirs: ClusterId },
+    OtherLineage(MemberId, MemberId),
+    /// The member that checks must pass [`crate::member::LogInput::Superseded`] to its own log half.
+    #[error(
+        "lineage mismatch: member {1} has started a new cluster, although the cluster of member {0} still runs. \
+         Save a snapshot of both. Then stop the unwanted one, and add its members to the other without data"
+    )]
+    Superseded(MemberId, MemberId),
+    /// The process must check this evidence, and then stop.
+    #[error("{}", .1.explain(*.0))]
+    Dismissed(MemberId, Dismissal),
     /// The process uses the id of the member that checks it.
     #[error(
         "member {0} received a connection from a process with the same member ID; give every \
@@ -94,24 +113,9 @@ pub enum AdmissionError {
          prints"
     )]
     Wiped(MemberId),
-    /// Another process of the member is connected and answers.
+    /// A later process of the member is connected and answers. That one is the clone, so this one need not stop.
     #[error("another process is already connected as member {0}; stop one of them")]
-    Cloned(MemberId),
-    /// The log of the process lacks entries that the member has confirmed.
-    #[error(
-        "member {member} runs on an old copy of its data directory: its log ends at entry {}, and \
-         entries that it has acknowledged are missing. Restore the newest data directory, or run \
-         `quorate member remove {member}` and `quorate member add`, and start the member with an \
-         empty data directory (and an empty --wal-dir)",
-        log_end.index
-    )]
-    OldCopy { member: MemberId, log_end: LogId },
-    /// The member was already seen in a later incarnation.
-    #[error(
-        "member {member} runs on an old copy of its data directory (incarnation {incarnation}, but \
-         incarnation {seen} was already seen); restore the newest copy, or replace the member"
-    )]
-    OldIncarnation { member: MemberId, seen: Incarnation, incarnation: Incarnation },
+    Displaced(MemberId),
     #[error("too many members: {MEMBERS_SEEN_MAX} are already connected")]
     TooManyMembers,
     #[error("too many connections of member {0}: {MEMBER_CONNECTIONS_MAX} are already open")]
@@ -122,7 +126,7 @@ impl AdmissionError {
     /// Whether the process must end, because it can never be accepted with its current data.
     #[must_use]
     pub const fn is_final(&self) -> bool {
-        matches!(self, Self::Removed | Self::Founder { .. } | Self::LeftBehind { .. } | Self::Wiped(_))
+        matches!(self, Self::Removed | Self::Founder { .. } | Self::Wiped(_))
     }
 }
 
@@ -131,9 +135,15 @@ impl AdmissionError {
 enum Cluster {
     Ours,
     Other,
-    /// A different cluster. The process runs at the address of a member that was added to this cluster and
-    /// has never run.
+    /// A different cluster. The process has no data, and runs at the address of a member that was added to this
+    /// cluster and has never run.
     OtherAtOurAddress,
+    /// The same cluster id, but a different lineage.
+    Twin,
+    /// A running cluster that this one was founded or restored to replace.
+    Original,
+    /// A survivor of that cluster has founded this one, with a log that ended at this entry.
+    Recovered(LogId),
 }
 
 /// The process that was last connected as the same member.
@@ -166,7 +176,9 @@ enum Verdict {
     Accepted,
     Founder,
     OtherCluster,
-    LeftBehind,
+    OtherLineage,
+    Superseded,
+    LeftBehind(LogId),
     Removed,
     OwnId,
     Wiped,
@@ -179,20 +191,17 @@ impl Facts {
     /// The decision table: the first matching line counts.
     fn verdict(self) -> Verdict {
         match self {
-            // A process with data may be left over from an earlier cluster at the same address.
-            Self { cluster: Cluster::OtherAtOurAddress, is_fresh: true, .. } => Verdict::Founder,
-            // Member ids are never reused. So if this cluster lists the id as removed, this cluster was
-            // founded with the data of the process's cluster.
-            Self { cluster: Cluster::Other | Cluster::OtherAtOurAddress, is_removed: true, .. } => {
-                Verdict::LeftBehind
-            }
-            Self { cluster: Cluster::Other | Cluster::OtherAtOurAddress, .. } => Verdict::OtherCluster,
+            Self { cluster: Cluster::OtherAtOurAddress, .. } => Verdict::Founder,
+            Self { cluster: Cluster::Recovered(end), .. } => Verdict::LeftBehind(end),
+            Self { cluster: Cluster::Original, .. } => Verdict::Superseded,
+            Self { cluster: Cluster::Twin, .. } => Verdict::OtherLineage,
+            Self { cluster: Cluster::Other, .. } => Verdict::OtherCluster,
             Self { is_removed: true, .. } => Verdict::Removed,
             Self { has_own_id: true, .. } => Verdict::OwnId,
             // A new member stays accepted while the cluster learns that it has started.
             Self { earlier: Earlier::Same, lacks_confirmed: false, .. } => Verdict::Accepted,
             Self { is_fresh: true, has_started: true, .. } => Verdict::Wiped,
-            Self { earlier: Earlier::Answers, .. } => Verdict::Cloned,
+            Self { earlier: Earlier::Answers, lacks_confirmed: false, .. } => Verdict::Cloned,
             // The earlier process had a log, at least the bootstrap entries. This process has no entry from a
             // leader and no later incarnation, so the data was wiped.
             Self { is_fresh: true, earlier: Earlier::After, .. } => Verdict::Wiped,
@@ -208,6 +217,7 @@ impl Facts {
 pub struct Admission {
     cluster: ClusterId,
     member: MemberId,
+    token: Option<u32>,
     /// A process that was silent for longer counts as gone.
     silence: Duration,
     /// Bounded by [`MEMBERS_SEEN_MAX`].
@@ -234,7 +244,13 @@ impl Admission {
     /// A process that was silent for longer than `silence` may be replaced by another.
     #[must_use]
     pub const fn new(cluster: ClusterId, member: MemberId, silence: Duration) -> Self {
-        Self { cluster, member, silence, seen: BTreeMap::new() }
+        Self { cluster, member, token: None, silence, seen: BTreeMap::new() }
+    }
+
+    /// Sets this member's [`PeerIdentity::token`].
+    #[must_use]
+    pub fn with_token(self, token: Option<u32>) -> Self {
+        Self { token, ..self }
     }
 
     /// Checks a process by the identity and the addresses that it claims.
@@ -252,11 +268,7 @@ impl Admission {
         let seen = self.seen.get(&member);
         let awaited = roster.awaited_at(peer_urls);
         let facts = Facts {
-            cluster: match awaited {
-                _ if ours == theirs => Cluster::Ours,
-                None => Cluster::Other,
-                Some(_) => Cluster::OtherAtOurAddress,
-            },
+            cluster: self.cluster_of(peer, awaited.is_some(), roster),
             is_removed: roster.removed.contains(&member),
             has_own_id: member == self.member,
             has_started: roster.has_started(member),
@@ -268,10 +280,12 @@ impl Admission {
                 Some(seen) if seen.connections > 0 && now.since(seen.heard) < self.silence => {
                     Earlier::Answers
                 }
-                Some(seen) if seen.incarnation < peer.incarnation => Earlier::Before,
+                // A leader has checked the log of its follower. A clone that has come and gone must not lock it out.
+                Some(seen) if seen.incarnation < peer.incarnation || peer.has_leader => Earlier::Before,
                 Some(_) => Earlier::After,
             },
         };
+        let dismiss = |dismissal| AdmissionError::Dismissed(member, dismissal);
         Err(match facts.verdict() {
             Verdict::Accepted => return self.find_room(member),
             Verdict::Founder => AdmissionError::Founder {
@@ -281,18 +295,42 @@ impl Admission {
                 peer_urls: peer_urls.to_vec(),
             },
             Verdict::OtherCluster => AdmissionError::OtherCluster { member, ours, theirs },
-            Verdict::LeftBehind => AdmissionError::LeftBehind { member, ours, theirs },
+            Verdict::OtherLineage => AdmissionError::OtherLineage(member, self.member),
+            Verdict::Superseded => AdmissionError::Superseded(member, self.member),
+            Verdict::LeftBehind(end) => dismiss(Dismissal::LeftBehind(end)),
             Verdict::Removed => AdmissionError::Removed,
             Verdict::OwnId => AdmissionError::OwnId(member),
             Verdict::Wiped => AdmissionError::Wiped(member),
-            Verdict::Cloned => AdmissionError::Cloned(member),
-            Verdict::OldCopy => AdmissionError::OldCopy { member, log_end: peer.log_end },
-            Verdict::OldIncarnation => AdmissionError::OldIncarnation {
-                member,
-                seen: seen.map_or(peer.incarnation, |seen| seen.incarnation),
-                incarnation: peer.incarnation,
-            },
+            Verdict::Cloned if seen.is_some_and(|seen| seen.incarnation > peer.incarnation) => {
+                AdmissionError::Displaced(member)
+            }
+            Verdict::Cloned => dismiss(Dismissal::Cloned),
+            Verdict::OldCopy => dismiss(Dismissal::OldCopy(roster.announced.confirmed[&member])),
+            Verdict::OldIncarnation => dismiss(Dismissal::OldIncarnation),
         })
+    }
+
+    fn cluster_of(&self, peer: &PeerIdentity, is_awaited: bool, roster: &Roster) -> Cluster {
+        let has_our_id = peer.cluster == self.cluster;
+        if has_our_id && !roster.has_other_lineage(peer) {
+            return Cluster::Ours;
+        }
+        let is_ancestor = peer.lineage.is_some_and(|theirs| roster.lineage.fork_from(theirs).is_some());
+        // A sole founder needs no consent, and may have the flags of a cluster that has since changed its id.
+        let has_our_token = self.token.is_some() && self.token == peer.token && roster.members.len() == 1;
+        let lists = |member| roster.members.iter().any(|known| known.id == member);
+        // Of two clusters with the same founders, the one that has grown is probably the real one.
+        let has_grown = (has_our_id || has_our_token)
+            && roster.has_only_founders
+            && roster.has_started(self.member)
+            && !lists(peer.member);
+        match roster.lineage.kept_of(peer) {
+            _ if is_awaited && peer.fresh && !has_our_id => Cluster::OtherAtOurAddress,
+            Some(end) => Cluster::Recovered(end),
+            _ if peer.has_leader && (is_ancestor || has_grown) => Cluster::Original,
+            _ if has_our_id => Cluster::Twin,
+            _ => Cluster::Other,
+        }
     }
 
     fn find_room(&self, member: MemberId) -> Result<(), AdmissionError> {

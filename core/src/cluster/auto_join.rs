@@ -18,9 +18,9 @@ use crate::cluster::admission::{ClusterMembers, Roster};
 use crate::cluster::start::StartError;
 use crate::command::Member;
 use crate::types::entry::MembershipChange;
-use crate::types::{ClusterId, MemberId, Term};
+use crate::types::{ClusterId, LineageId, MemberId, Term};
 use crate::wal::{BOOTSTRAP_TERM, WalDamage};
-use alloc::{format, string::String, vec::Vec};
+use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 pub use applicant::{Applicant, Decision};
 use core::time::Duration;
 pub use replacements::{REPLACEMENT_PAUSE, REPLACEMENT_PAUSE_MAX, Replacements};
@@ -33,13 +33,70 @@ pub const REPLACEMENTS_MAX: usize = 3;
 pub const REPLACEMENTS_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// The request to become a member, with the new id and the flags of the applicant.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Application {
     pub member: MemberId,
     pub name: String,
     pub peer_urls: Vec<String>,
     pub token: String,
+    /// The cluster that the flags would found.
+    pub planned: ClusterId,
+    /// The other members in the flags: a [`seat`] for each of their URLs.
+    pub listed: BTreeSet<u32>,
+    /// The lineage of the data that the applicant wants to move aside, if it can read that data.
+    pub lineage: Option<LineageId>,
+}
+
+/// A checksum of a member's name and one of its URLs. A long list of them still fits into an application.
+#[must_use]
+pub fn seat(name: &str, url: &str) -> u32 {
+    crc32c::crc32c(format!("{name}={url}").as_bytes())
+}
+
+/// The form in which a hello carries the cluster token.
+#[must_use]
+pub fn token_checksum(token: &str) -> u32 {
+    crc32c::crc32c(token.as_bytes())
+}
+
+impl Application {
+    /// Checks that the applicant means this cluster. Its address proves nothing, because it may be the recycled
+    /// address of a dead member. This check needs no quorum.
+    ///
+    /// # Errors
+    /// The response to the applicant.
+    pub fn check(&self, token: &str, cluster: ClusterId, roster: &Roster) -> Result<(), JoinReply> {
+        let is_listed =
+            |known: &Member| known.peer_urls.iter().any(|url| self.listed.contains(&seat(&known.name, url)));
+        let is_itself =
+            |known: &Member| known.id == self.member || known.name == self.name && self.is_at(known);
+        let is_lone_member = self.listed.is_empty() && roster.members.iter().any(is_itself);
+        let is_related =
+            |theirs| roster.lineage.id == Some(theirs) || roster.lineage.fork_from(theirs).is_some();
+        if self.token != token {
+            Err(JoinReply::Foreign("has a different --initial-cluster-token".into()))
+        } else if self.planned != cluster && !is_lone_member && !roster.members.iter().any(is_listed) {
+            // A state that is new or lost has no names, and cannot tell.
+            let reply = if roster.members.iter().all(|known| known.name.is_empty()) {
+                JoinReply::Wait
+            } else {
+                JoinReply::Foreign
+            };
+            Err(reply("knows no member of --initial-cluster; to join, list its name and peer URLs".into()))
+        } else if !self.lineage.is_none_or(is_related) {
+            Err(JoinReply::Wait(
+                "has another lineage than the data of this member; check --data-dir, or empty it to join"
+                    .into(),
+            ))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn is_at(&self, known: &Member) -> bool {
+        known.peer_urls.iter().any(|url| self.peer_urls.contains(url))
+    }
 }
 
 /// The cluster that a process would found. All founders must have the same plan.
@@ -74,6 +131,8 @@ pub enum JoinReply {
     Spent,
     /// The reason why the applicant must ask again. Hosts also report a missing response this way.
     Wait(String),
+    /// The reason why the process belongs to another cluster than the applicant means.
+    Foreign(String),
 }
 
 /// Whether a new member may take the place of one that cannot start. Data that may be intact needs an
@@ -91,8 +150,8 @@ pub fn id_to_keep(stored: Option<MemberId>, lost: Option<MemberId>) -> Option<Me
     stored.filter(|stored| Some(*stored) != lost)
 }
 
-/// The change that a sponsor proposes for an application. `occupant`: the applicant that answers at the URLs
-/// of the application, if any.
+/// The change that a sponsor proposes after [`Application::check`]. `occupant`: the applicant that answers at the
+/// URLs of the application, if any.
 ///
 /// # Errors
 /// The response, if the application needs no change or must not have one.
@@ -112,8 +171,14 @@ pub fn sponsor(
     if roster.removed.contains(member) || roster.has_started(*member) {
         return Err(JoinReply::Spent);
     }
-    let is_there = |known: &&Member| known.peer_urls.iter().any(|url| peer_urls.contains(url));
-    let replaced = roster.members.iter().find(is_there).map(|known| known.id);
+    let there = roster.members.iter().find(|known| application.is_at(known));
+    if let Some(known) = there.filter(|known| !known.name.is_empty() && known.name != *name) {
+        return Err(JoinReply::Wait(format!(
+            "member {} has these peer URLs; use that --name or other URLs, or run `quorate member remove {}`",
+            known.name, known.id
+        )));
+    }
+    let replaced = there.map(|known| known.id);
     if replaced == Some(*member) {
         return Err(JoinReply::Accepted(roster.describe(cluster)));
     }

@@ -10,7 +10,7 @@
 
 use crate::cluster::admission::{AdmissionError, ClusterMember, ClusterMembers};
 use crate::consensus::Configuration;
-use crate::types::MemberId;
+use crate::types::{LineageId, MemberId};
 use crate::wal::Identity;
 use alloc::{
     collections::BTreeMap,
@@ -45,6 +45,8 @@ pub struct Place {
     pub identity: Identity,
     /// The members, including this one.
     pub configuration: Configuration,
+    /// The first write to the log must record it, so that no other cluster can take this member over.
+    pub lineage: Option<LineageId>,
 }
 
 /// Why a process cannot join.
@@ -92,7 +94,7 @@ impl fmt::Display for JoinError {
                     said.join("; ")
                 )
             }
-            Self::Differs { running: ClusterMembers { cluster, members }, flags, difference } => {
+            Self::Differs { running: ClusterMembers { cluster, members, .. }, flags, difference } => {
                 let members: Vec<String> = members
                     .iter()
                     .map(|member| format!("{}={}", member.member, member.peer_urls.join(",")))
@@ -215,7 +217,11 @@ impl Joining {
         if own.has_started {
             return Err(JoinError::Wiped(own.member));
         }
-        Ok(Place { identity: identity(own), configuration: configuration(&running.members) })
+        Ok(Place {
+            identity: identity(own),
+            configuration: configuration(&running.members),
+            lineage: running.lineage,
+        })
     }
 
     /// The flags must describe the current cluster, including this process, as etcd demands.
@@ -275,6 +281,7 @@ mod tests {
         Ok(ClusterReply::Members(ClusterMembers {
             cluster: ClusterId(7),
             members: members.iter().map(member).collect(),
+            lineage: None,
         }))
     }
 

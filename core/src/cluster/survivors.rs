@@ -9,7 +9,7 @@ mod alone;
 use crate::cluster::start::{LogFound, Start, StateFound, decide};
 use crate::consensus::reached;
 use crate::types::entry::Configuration;
-use crate::types::{ClusterId, LogId, LogIndex, MemberId};
+use crate::types::{ClusterId, LineageId, LogId, LogIndex, MemberId};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     format,
@@ -24,6 +24,7 @@ use core::{cmp::Reverse, fmt};
 #[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Survivor {
     pub cluster: ClusterId,
+    pub lineage: Option<LineageId>,
     pub member: MemberId,
     /// The last entry in its log.
     pub log_end: LogId,
@@ -114,6 +115,9 @@ pub enum ChoiceError {
     /// The data belongs to different clusters.
     #[error("the data belongs to different clusters ({}); give members of one cluster", list(.0))]
     Clusters(BTreeSet<ClusterId>),
+    /// The data belongs to different clusters with equal flags.
+    #[error("the data has different lineages ({}), so one cluster has started anew; give members of one lineage", list(.0))]
+    Lineages(BTreeSet<LineageId>),
     /// The operator's choice is not among the survivors.
     #[error("member {0} is not among the given data directories")]
     Unknown(MemberId),
@@ -135,6 +139,10 @@ pub fn choose(
     let clusters: BTreeSet<ClusterId> = survivors.iter().map(|survivor| survivor.cluster).collect();
     if clusters.len() > 1 {
         return Err(ChoiceError::Clusters(clusters));
+    }
+    let lineages: BTreeSet<LineageId> = survivors.iter().filter_map(|survivor| survivor.lineage).collect();
+    if lineages.len() > 1 {
+        return Err(ChoiceError::Lineages(lineages));
     }
     let mut seen = BTreeSet::new();
     if let Some(copy) = survivors.iter().find(|survivor| !seen.insert(survivor.member)) {
@@ -207,6 +215,7 @@ mod tests {
     fn survivor(member: u64, term: u64, index: u64) -> Survivor {
         Survivor {
             cluster: ClusterId(7),
+            lineage: None,
             member: MemberId(member),
             log_end: LogId { term: Term(term), index: LogIndex(index) },
             committed: LogIndex(index.saturating_sub(1)),

@@ -48,6 +48,7 @@ pub fn validate(command: &Command, txn_ops_max: usize) -> Result<(), RequestErro
         | Command::V2Guarded(_)
         | Command::Auth(_)
         | Command::BumpRevision(_)
+        | Command::Lineage(_)
         | Command::Import(_) => Ok(()),
     }
 }
@@ -124,6 +125,7 @@ pub fn growth_bytes(command: &Command) -> u64 {
         | Command::AnnounceLevel(_)
         | Command::Auth(_)
         | Command::BumpRevision(_)
+        | Command::Lineage(_)
         | Command::Import(_) => 0,
     }
 }

@@ -4,7 +4,7 @@
 //! before a member responds). Hosts send every message at once.
 
 use super::Envelope;
-use crate::types::{LogId, LogIndex, Monotonic, SegmentId, StateNumber, WriteNumber};
+use crate::types::{LineageId, LogId, LogIndex, Monotonic, SegmentId, StateNumber, WriteNumber};
 use crate::wal::{Planner, Record};
 use alloc::{collections::VecDeque, vec::Vec};
 use core::time::Duration;
@@ -102,6 +102,13 @@ impl Durability {
                 self.outstanding.iter_mut().for_each(|write| write.end = write.end.min(kept));
             }
             _ => {}
+        }
+    }
+
+    /// Only the first lineage counts: a member that applies an old log passes through the ancestors of its lineage.
+    pub(super) fn learn_lineage(&mut self, lineage: Option<LineageId>) {
+        if let (None, Some(lineage)) = (self.planner.lineage(), lineage) {
+            self.record(&Record::Lineage(lineage));
         }
     }
 

@@ -145,11 +145,8 @@ impl Shared {
         out: &mut Vec<ConsensusEffect>,
     ) {
         if commit > self.log.last().index {
-            return self.report_invalid(
-                from,
-                "commit beyond this log; replace this member if its data is an old copy",
-                out,
-            );
+            // A leader announces only entries that this member has acknowledged.
+            return out.push(ConsensusEffect::LostEntries(LogId { term: self.term, index: commit }));
         }
         self.commit_through(commit);
         // The leader does not wait for a long-absent member, so `replicated` may exceed the end of this log.

@@ -113,6 +113,8 @@ pub enum ConsensusEffect {
     Lease { from: MemberId, message: LeaseMessage },
     /// A segment of this member's log is corrupt. It is removed once the state is synced through that entry.
     LogDamaged { segment: SegmentId, through: LogIndex },
+    /// The log lacks this acknowledged entry, so it is an old copy. The term is that of the leader.
+    LostEntries(LogId),
     /// A peer sent a message that no correct peer sends: count it, log it, close the connection. This is
     /// never an assertion, because one cloned data directory could then stop every healthy member.
     InvalidMessage { peer: MemberId, reason: &'static str },

@@ -127,7 +127,12 @@ impl Leader {
         }
         let next = present.changed(change, &shared.history.removed)?;
         self.check_unattended(change, &next, shared)?;
-        let joining = if matches!(change, MembershipChange::Join { .. }) { JOINING_MAX } else { 0 };
+        let joining = match change {
+            // A replacement adds no member, so learners that have died must not block it.
+            MembershipChange::Join { replaced: Some(_), .. } => usize::MAX,
+            MembershipChange::Join { .. } => JOINING_MAX,
+            _ => 0,
+        };
         if next.learners.len()
             > shared.settings.learners_max.saturating_add(joining).max(present.learners.len())
         {

@@ -8,6 +8,7 @@
 use super::view::{View, members, v2_fresh_index};
 use super::{ApplyObserver, ImportCheck, MachineLimits, tables};
 use crate::cluster::feature_level::{FeatureLevel, FeatureLevels, LevelAnnouncement};
+use crate::cluster::lineage::{Lineage, LineageStep};
 use crate::command::{
     Alarm, AlarmChange, AlarmKind, ApplyError, BumpRevision, Command, Compact, ConfirmedLog, Header,
     MemberAttributes, OpReply, Reply, RequestError, Txn, ValueForm, decode_stored,
@@ -74,7 +75,8 @@ pub(super) struct Applier<R: StateReader> {
     pub alarms: BTreeSet<Alarm>,
     removed: Arc<BTreeSet<MemberId>>,
     pub founders: u64,
-    /// Whether a member was removed or published its name since the last flush.
+    lineage: Arc<Lineage>,
+    /// Whether [`Self::history`] has changed since the last flush.
     pub has_new_history: bool,
     pub v2: SpaceWriter,
     pub auth: Arc<Auth>,
@@ -122,6 +124,7 @@ impl<R: StateReader> Applier<R> {
             alarms: tables.alarms,
             removed: Arc::new(tables.removed),
             founders: tables.founders,
+            lineage: Arc::new(tables.lineage),
             has_new_history: false,
             v2,
             auth: Arc::new(tables.auth),
@@ -151,7 +154,11 @@ impl<R: StateReader> Applier<R> {
     }
 
     pub fn history(&self) -> MemberHistory {
-        MemberHistory { started: self.attributes.keys().copied().collect(), removed: (*self.removed).clone() }
+        MemberHistory {
+            started: self.attributes.keys().copied().collect(),
+            removed: (*self.removed).clone(),
+            lineage: self.lineage.id,
+        }
     }
 
     pub fn snapshot(&self, compaction_hashes: Arc<[KvHash]>) -> View<R> {
@@ -165,6 +172,7 @@ impl<R: StateReader> Applier<R> {
             alarms: self.alarms.iter().copied().collect(),
             removed: Arc::clone(&self.removed),
             founders: self.founders,
+            lineage: Arc::clone(&self.lineage),
             v2: self.v2.space().clone(),
             auth: Arc::clone(&self.auth),
             import_check: self.import_check.clone(),
@@ -273,6 +281,7 @@ impl<R: StateReader> Applier<R> {
             Command::LeaseCheckpoint(checkpoint) => Ok(self.checkpoint_leases(checkpoint, id)),
             Command::Auth(change) => Ok(self.change_auth(change)?),
             Command::BumpRevision(bump) => Ok(self.bump_revision(*bump)?),
+            Command::Lineage(step) => Ok(self.change_lineage(step)),
             Command::Import(_) => Ok(Reply::Published),
         }
     }
@@ -369,10 +378,22 @@ impl<R: StateReader> Applier<R> {
         self.compact(Compact { revision: bumped, physical: false })
     }
 
+    fn change_lineage(&mut self, step: &LineageStep) -> Reply {
+        if let Some(next) = self.lineage.after(step, self.store.revision) {
+            self.write_small(|_, batch| tables::LINEAGE.write(&next, batch));
+            (self.lineage, self.has_new_history) = (Arc::new(next), true);
+        }
+        Reply::Published
+    }
+
     fn change_alarm(&mut self, AlarmChange { alarm, active }: AlarmChange) -> Reply {
         let active = active && (alarm.kind != AlarmKind::DiskFull || !self.removed.contains(&alarm.member));
         let of_kind = |kind| Alarm { kind, ..alarm };
-        let replaces = alarm.kind == AlarmKind::NoSpace && self.alarms.remove(&of_kind(AlarmKind::DiskFull));
+        let replaces = match alarm.kind {
+            AlarmKind::NoSpace => self.alarms.remove(&of_kind(AlarmKind::DiskFull)),
+            AlarmKind::Corrupt => self.alarms.remove(&of_kind(AlarmKind::Superseded)),
+            AlarmKind::DiskFull | AlarmKind::Superseded => false,
+        };
         let changed = if active {
             !self.alarms.contains(&of_kind(alarm.kind.public())) && self.alarms.insert(alarm)
         } else {

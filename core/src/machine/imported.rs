@@ -2,6 +2,7 @@
 
 use super::ImportCheck;
 use super::tables::{self, Applied};
+use crate::cluster::lineage::{Fork, Lineage};
 use crate::command::{Alarm, MemberAttributes};
 use crate::kv::auth::{Auth, write_changed};
 use crate::kv::lease::Lease;
@@ -28,6 +29,7 @@ pub struct Imported<'a> {
     pub configuration: &'a Configuration,
     pub attributes: &'a BTreeMap<MemberId, MemberAttributes>,
     pub removed: &'a BTreeSet<MemberId>,
+    pub forks: &'a [Fork],
     pub alarms: &'a BTreeSet<Alarm>,
     pub leases: &'a BTreeMap<LeaseId, Lease>,
     pub auth: &'a Auth,
@@ -102,6 +104,7 @@ impl ImportWriter {
         tables::FOUNDERS.write(&(state.configuration.peer_urls.len() as u64), batch);
         tables::ATTRIBUTES.write(state.attributes, batch);
         tables::REMOVED.write(state.removed, batch);
+        tables::LINEAGE.write(&Lineage { forks: state.forks.to_vec(), ..Lineage::default() }, batch);
         tables::ALARMS.write(state.alarms, batch);
         for (id, lease) in state.leases {
             tables::write_lease(*id, lease, batch);

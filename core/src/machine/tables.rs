@@ -3,6 +3,7 @@
 
 use super::ImportCheck;
 use crate::cluster::feature_level::FeatureLevels;
+use crate::cluster::lineage::Lineage;
 use crate::command::{Alarm, MemberAttributes};
 use crate::kv::auth::{self, Auth};
 use crate::kv::lease::Lease;
@@ -39,6 +40,8 @@ pub(super) const CONFIRMED: Row<BTreeMap<MemberId, LogId>> = Row::at(b"confirmed
 pub(super) const ALARMS: Row<BTreeSet<Alarm>> = Row::at(b"alarms");
 /// Missing while no member has announced more than the first feature level.
 pub(super) const LEVELS: Row<FeatureLevels> = Row::at(b"levels");
+/// Missing in a new cluster, until its members have drawn one.
+pub(super) const LINEAGE: Row<Lineage> = Row::at(b"lineage");
 /// Ids of removed members.
 pub(super) const REMOVED: Row<BTreeSet<MemberId>> = Row::at(b"removed");
 /// The number of members that founded the cluster.
@@ -110,6 +113,7 @@ pub(super) struct Tables {
     pub alarms: BTreeSet<Alarm>,
     pub removed: BTreeSet<MemberId>,
     pub founders: u64,
+    pub lineage: Lineage,
     pub is_diverged: bool,
     pub levels: FeatureLevels,
     pub auth: Auth,
@@ -145,6 +149,7 @@ impl Tables {
             alarms: ALARMS.read(reader)?.unwrap_or_default(),
             removed: REMOVED.read(reader)?.unwrap_or_default(),
             founders: FOUNDERS.read(reader)?.unwrap_or(members),
+            lineage: LINEAGE.read(reader)?.unwrap_or_default(),
             is_diverged: DIVERGED.read(reader)?.unwrap_or_default(),
             levels: LEVELS.read(reader)?.unwrap_or_default(),
             auth: auth::read(reader)?,

@@ -3,6 +3,7 @@
 use super::ImportCheck;
 use super::size::StateSize;
 use crate::cluster::feature_level::FeatureLevels;
+use crate::cluster::lineage::Lineage;
 use crate::command::{
     Alarm, COMMAND_BYTES, Command, CompareTarget, Member, MemberAttributes, Op, OpReply, Prepared, Range,
     RangeReply, RequestError, SizeLimit, SortTarget, Txn, TxnReply, prepare, raft_request_bytes,
@@ -43,6 +44,7 @@ pub struct View<R: StateReader> {
     pub(super) alarms: Arc<[Alarm]>,
     pub(super) removed: Arc<BTreeSet<MemberId>>,
     pub(super) founders: u64,
+    pub(super) lineage: Arc<Lineage>,
     pub(super) digest: RunningHash,
     pub(super) is_diverged: bool,
     pub(super) levels: FeatureLevels,
@@ -206,6 +208,19 @@ impl<R: StateReader> View<R> {
     #[must_use]
     pub const fn import_check(&self) -> Option<&ImportCheck> {
         self.import_check.as_ref()
+    }
+
+    /// The history to which this state belongs.
+    #[must_use]
+    pub fn lineage(&self) -> &Lineage {
+        &self.lineage
+    }
+
+    /// Whether the members are still those that have founded the cluster.
+    pub(crate) fn has_only_founders(&self) -> bool {
+        !self.is_diverged
+            && self.removed.is_empty()
+            && self.configuration.peer_urls.len() as u64 == self.founders
     }
 
     // The v2 tree.

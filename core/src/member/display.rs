@@ -35,6 +35,8 @@ impl Display for LogInput {
             Self::Cancel(local_id) => write!(f, "client: {local_id} cancelled"),
             Self::Peer(envelope) => write!(f, "{envelope}"),
             Self::PeerClosed(peer) => write!(f, "connection from n{peer} closed"),
+            Self::Dismissed(dismissal) => write!(f, "dismissed: {dismissal:?}"),
+            Self::Superseded => write!(f, "newer data exists outside of this cluster"),
             Self::Banned(reason) => write!(f, "banned: {reason}"),
             Self::Removed => write!(f, "a peer reports that this member was removed"),
             Self::Disk(space) => {
@@ -92,6 +94,7 @@ impl Display for MemberEvent {
             Self::RoleChanged { term, role, .. } => write!(f, "became {role}@{term}"),
             Self::InvalidMessage { peer, reason } => write!(f, "invalid message from n{peer}: {reason}"),
             Self::NoLongerFresh => write!(f, "no longer fresh"),
+            Self::Outdated(_) => write!(f, "the data is an old copy"),
             Self::BanIgnored(reason) => write!(f, "ban ignored: {reason}"),
             Self::Removed => write!(f, "this member was removed"),
             Self::Yielding { to } => write!(f, "yielding to n{to}"),

@@ -5,6 +5,7 @@ use super::agreement::DigestEvent;
 use super::disk::DiskSpace;
 use super::request::{MemberReply, Request};
 use super::snapshot::{ChunkRead, ReadChunk, SnapshotEvent};
+use crate::cluster::admission::Dismissal;
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::RequestError;
 use crate::consensus::{
@@ -40,6 +41,10 @@ pub enum LogInput {
     Banned(String),
     /// Another member reports that this member was removed, according to the state that it has applied.
     Removed,
+    /// A member of this cluster, or of its successor, has evidence that this process must stop.
+    Dismissed(Dismissal),
+    /// There is proof that this cluster has gone back in time. The host repeats this until the alarm is raised.
+    Superseded,
     /// A measurement of the free space, every [`super::DISK_INTERVAL`].
     Disk(DiskSpace),
     /// The result of a [`LogEffect::Wal`].
@@ -104,6 +109,9 @@ pub enum MemberEvent {
     /// This member was removed from the cluster. The host ends the process and keeps the data; the member can
     /// never run again.
     Removed,
+    /// The data is an old copy or a clone. The host ends the process at once, and keeps the data, but never runs it
+    /// as this member again: the peers may forget their evidence.
+    Outdated(Dismissal),
     /// This leader transfers its leadership, because it is about to stop.
     HandingOver { to: MemberId },
     /// This leader transfers its leadership to a member with a higher priority.

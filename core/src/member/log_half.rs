@@ -3,6 +3,7 @@
 mod alarms;
 mod deadlines;
 mod disk;
+mod dismissals;
 mod feature_level;
 mod leases;
 mod state_messages;
@@ -18,8 +19,9 @@ use super::next_deadline::NextDeadline;
 use super::reads::Reads;
 use super::request::{Body, MemberReply, Request};
 use super::v2_expiry::V2Expiry;
+use crate::cluster::admission::Dismissal;
 use crate::command::limit::Limit;
-use crate::command::{Command, Prepared, RequestError, encode_command};
+use crate::command::{AlarmKind, Command, Prepared, RequestError, encode_command};
 use crate::consensus::{self, Configuration, Consensus, DiskShortage, Envelope, RaftStatus, Role};
 use crate::consensus::{ConsensusEffect, ConsensusInput, MemberHistory, Proposal, Reconfiguration, Waiter};
 use crate::kv::lease::Lease;
@@ -92,6 +94,8 @@ pub struct LogHalf {
     has_removal: bool,
     /// Whether the host knows that this member was removed.
     reported_removed: bool,
+    /// The first and the last of the recent dismissals as a clone.
+    cloned: Option<[Monotonic; 2]>,
     /// After a disk failure: when the process ends, and the reason.
     ends: Option<(Monotonic, String)>,
 }
@@ -118,6 +122,7 @@ impl LogHalf {
             is_removed: false,
             has_removal: history.removed.contains(&member),
             reported_removed: false,
+            cloned: None,
             consensus: Consensus::new(consensus, recovered, configuration, history, applied, now),
             effects: Vec::new(),
             is_open: false,
@@ -211,6 +216,8 @@ impl LogHalf {
             LogInput::Banned(reason) if self.fresh_to.is_some() => out.push(LogEffect::Fatal(reason)),
             LogInput::Banned(reason) => out.push(LogEffect::Event(MemberEvent::BanIgnored(reason))),
             LogInput::Removed => self.is_removed = true,
+            LogInput::Dismissed(dismissal) => self.on_dismissal(now, dismissal, out),
+            LogInput::Superseded => self.raise_for_cluster(now, AlarmKind::Superseded, out),
             LogInput::Disk(space) => self.on_disk(now, space, out),
             LogInput::Wal(done) => self.on_wal(now, done, out),
             LogInput::State(message) => self.on_state_half(now, message, out),
@@ -552,6 +559,7 @@ impl LogHalf {
                 out.push(LogEffect::Event(MemberEvent::LogDamaged(segment)));
                 out.push(LogEffect::State(ToStateHalf::SyncThrough(through)));
             }
+            ConsensusEffect::LostEntries(entry) => self.stop_outdated(Dismissal::OldCopy(entry), out),
             ConsensusEffect::InvalidMessage { peer, reason } => {
                 out.push(LogEffect::Event(MemberEvent::InvalidMessage { peer, reason }))
             }

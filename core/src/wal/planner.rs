@@ -8,7 +8,9 @@ use super::record::{
 use super::{Cipher, Identity, Location, Record, Recovered, SegmentHeader, WalDamage, WalSettings};
 use crate::storage::WalOp;
 use crate::types::entry::Entry;
-use crate::types::{Incarnation, LogId, LogIndex, MemberId, SegmentId, StateNumber, Term, WriteNumber};
+use crate::types::{
+    Incarnation, LineageId, LogId, LogIndex, MemberId, SegmentId, StateNumber, Term, WriteNumber,
+};
 use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
@@ -67,6 +69,7 @@ pub(super) struct HardState {
     pub vote: Option<MemberId>,
     pub commit: LogIndex,
     pub state: StateNumber,
+    pub lineage: Option<LineageId>,
 }
 
 /// Where writing continues after a recovery.
@@ -269,6 +272,12 @@ impl Planner {
         self.log.end_of(segment)
     }
 
+    /// The newest lineage in the records.
+    #[must_use]
+    pub const fn lineage(&self) -> Option<LineageId> {
+        self.state.lineage
+    }
+
     /// The number of the next write.
     pub(crate) fn next_write(&self) -> WriteNumber {
         self.sealed.next()
@@ -465,6 +474,7 @@ impl Planner {
                 (self.state.state, self.state.commit) = (*state, self.state.commit.max(last.index));
             }
             Record::State(state) => self.state.state = *state,
+            Record::Lineage(lineage) => self.state.lineage = Some(*lineage),
             Record::Identity(identity) => self.identity = identity.clone(),
             Record::SegmentHeader(_) | Record::TornTail { .. } => {}
             Record::Idle => return,
@@ -498,6 +508,9 @@ impl Planner {
         self.encode(&header);
         if self.state.state != StateNumber::default() {
             self.encode(&Record::State(self.state.state));
+        }
+        if let Some(lineage) = self.state.lineage {
+            self.encode(&Record::Lineage(lineage));
         }
         let needed = self.offset() + record;
         let length = match self.spares.pop_front() {

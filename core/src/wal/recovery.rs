@@ -351,6 +351,7 @@ impl Recovery {
             Record::Commit(index) => self.state.commit = self.state.commit.max(index),
             Record::TornTail { segment, offset } => self.name_end(LogPosition { segment, offset }),
             Record::Idle => {}
+            Record::Lineage(lineage) => self.state.lineage = Some(lineage),
             Record::State(state) => self.state.state = state,
             Record::Identity(identity) => self.identity = Some(identity),
             Record::Install { last, state } => {

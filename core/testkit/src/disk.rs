@@ -147,6 +147,7 @@ impl SimDisk {
 
     /// The power fails and returns. A random part of the unsynced data is lost.
     pub fn crash(&mut self, rng: &mut impl RngCore) -> Damage {
+        (self.full, self.failing_sync) = (false, false);
         let mut damage = Damage::default();
         let mut names = self.durable_names.clone();
         for change in core::mem::take(&mut self.pending) {

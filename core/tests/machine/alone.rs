@@ -1,6 +1,7 @@
 //! Tests the first entries of a cluster that one survivor continues alone.
 
 use quorate_core::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
+use quorate_core::cluster::lineage::NewLineage;
 use quorate_core::cluster::survivors::continue_alone;
 use quorate_core::command::{Command, encode_command};
 use quorate_core::consensus::{Configuration, Entry, Payload};
@@ -45,14 +46,18 @@ fn apply(log: &Recovered, state: &mut Machine<MemoryStore>) {
 #[test]
 fn all_others_count_as_removed_even_if_there_was_no_leader() {
     let (mut log, mut state) = survivor();
-    assert_eq!(continue_alone(&mut log, &state, None, BUMP), Ok(true));
+    assert_eq!(continue_alone(&mut log, &state, None, BUMP, NewLineage::default()), Ok(true));
     assert_ne!(log.identity.cluster, ClusterId(7));
     apply(&log, &mut state);
     let view = state.view();
     assert_eq!(view.configuration().members(), [MemberId(1)]);
     assert_eq!(*view.removed(), [MemberId(2), MemberId(3)].into());
     assert_eq!((view.revision(), view.compact_revision()), (Revision(1 + BUMP), Revision(1 + BUMP)));
-    assert_eq!(continue_alone(&mut log, &state, None, 0), Ok(false), "it is alone already");
+    assert_eq!(
+        continue_alone(&mut log, &state, None, 0, NewLineage::default()),
+        Ok(false),
+        "it is alone already"
+    );
 }
 
 /// The quorum was lost while the others removed this member.
@@ -66,7 +71,7 @@ fn survivors_are_members_again_after_their_removal() {
     apply(&log, &mut state);
     assert_eq!(*state.view().removed(), [MemberId(1)].into());
     let applied = log.entries.len();
-    assert_eq!(continue_alone(&mut log, &state, None, 0), Ok(true));
+    assert_eq!(continue_alone(&mut log, &state, None, 0, NewLineage::default()), Ok(true));
     log.entries = log.entries.split_off(applied);
     apply(&log, &mut state);
     assert_eq!(*state.view().removed(), others.into());
@@ -81,7 +86,7 @@ fn earlier_release_can_continue_alone_after_an_unfinished_upgrade() {
         &mut log,
         &Command::AnnounceLevel(LevelAnnouncement { member: MemberId(1), newest: FeatureLevel(2) }),
     );
-    assert_eq!(continue_alone(&mut log, &state, None, 0), Ok(true));
+    assert_eq!(continue_alone(&mut log, &state, None, 0, NewLineage::default()), Ok(true));
     apply(&log, &mut state);
     assert_eq!(state.view().feature_levels().cluster(), FeatureLevel(1));
 }
@@ -90,7 +95,10 @@ fn earlier_release_can_continue_alone_after_an_unfinished_upgrade() {
 fn request_ids_of_a_second_recovery_are_new() {
     let (mut log, state) = survivor();
     for peer_url in ["http://a:2380", "http://b:2380"] {
-        assert_eq!(continue_alone(&mut log, &state, Some(vec![peer_url.into()]), BUMP), Ok(true));
+        assert_eq!(
+            continue_alone(&mut log, &state, Some(vec![peer_url.into()]), BUMP, NewLineage::default()),
+            Ok(true)
+        );
     }
     let mut requests: Vec<RequestId> =
         log.entries.iter().filter_map(|entry| entry.payload.request()).collect();

@@ -68,6 +68,7 @@ pub(crate) fn destination() -> Destination {
         attributes: [(MEMBER, MemberAttributes { member: MEMBER, name: "a".into(), client_urls: vec![] })]
             .into(),
         removed: [].into(),
+        forks: Vec::new(),
         bump_revision: 0,
         mark_compacted: false,
     }

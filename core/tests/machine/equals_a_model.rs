@@ -339,6 +339,7 @@ impl World {
                 | Command::LeaseCheckpoint(_)
                 | Command::Auth(_)
                 | Command::BumpRevision(_)
+                | Command::Lineage(_)
                 | Command::Import(_) => unreachable!("not drawn"),
             };
             self.expected.push_back((sequence, reply));

@@ -34,7 +34,7 @@ fn try_to_replace(replacements: &mut Replacements, old: MemberId, now: Monotonic
     let member = MemberId(old.0 + 1);
     let peer_urls = vec!["http://a".into()];
     let join = MembershipChange::Join { member, peer_urls: peer_urls.clone(), replaced: Some(old) };
-    let application = Application { member, name: String::new(), peer_urls, token: String::new() };
+    let application = Application { member, name: String::new(), peer_urls, ..Application::default() };
     let mut decide = |decision, leads| replacements.limit(&application, decision, &[], leads, now);
     assert!(decide(Ok(join.clone()), false).is_err(), "a follower replaces a member");
     let is_accepted = decide(Ok(join), true).is_ok();

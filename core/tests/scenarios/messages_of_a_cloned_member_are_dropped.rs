@@ -1,5 +1,5 @@
 //! A copied data directory creates a second process with the same member id. Its invalid messages are
-//! dropped, and no member stops.
+//! dropped.
 
 use crate::world::World;
 use quorate_core::consensus::{Message, RaftMessage, Role};
@@ -44,6 +44,6 @@ fn messages_of_a_cloned_member_are_dropped() {
       165ms n2 → n1 Appended@2 matched=99 round=0
               invalid message from n2: acknowledged entries that were never sent
       165ms n1 → n2 Heartbeat@2 commit=99 round=0
-              invalid message from n1: commit beyond this log; replace this member if its data is an old copy
+              acknowledged entry 99 is missing
     ");
 }

@@ -260,7 +260,11 @@ impl World {
     fn history(&self, applied: LogIndex) -> MemberHistory {
         let removed =
             self.removed.iter().filter(|(index, _)| *index <= applied).map(|(_, member)| *member).collect();
-        MemberHistory { started: self.members.keys().copied().map(MemberId).collect(), removed }
+        MemberHistory {
+            started: self.members.keys().copied().map(MemberId).collect(),
+            removed,
+            lineage: None,
+        }
     }
 
     /// The last committed configuration.
@@ -681,6 +685,7 @@ impl World {
             | ConsensusEffect::Yielding { .. }
             | ConsensusEffect::GivingUp(_)
             | ConsensusEffect::LogDamaged { .. }
+            | ConsensusEffect::LostEntries(_)
             | ConsensusEffect::InvalidMessage { .. } => {}
         }
         self.effects.push((id, effect));

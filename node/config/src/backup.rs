@@ -25,13 +25,17 @@ pub struct BackupSettings {
     /// --encryption-key-file)
     #[arg(long)]
     pub backup_encryption_key_file: Option<PathBuf>,
-    /// Start a new cluster with the newest data of the backup in s3://BUCKET/PREFIX or in a directory. Has no
+    /// Start a new cluster from the backup in s3://BUCKET/PREFIX or in a directory, or from a snapshot file. Has no
     /// effect if this member has data, or joins a running cluster
     #[arg(long, value_parser = location)]
     pub restore_from: Option<String>,
-    /// Number that --restore-from adds to the revision; older revisions count as compacted. Use 1000000000 for
-    /// Kubernetes and other clients that watch keys
-    #[arg(long, default_value = "0", value_parser = clap::value_parser!(i64).range(0..1 << 62))]
+    /// Moment that --restore-from restores: a revision, a time such as 2026-12-24T14:30:00Z, or a restore point
+    /// (default: the newest)
+    #[arg(long)]
+    pub restore_at: Option<String>,
+    /// Number that --restore-from adds to the revision, so that no revision repeats; older revisions count as
+    /// compacted. 0 keeps the history
+    #[arg(long, default_value = "1000000000", value_parser = clap::value_parser!(i64).range(0..1 << 62))]
     pub restore_bump_revision: i64,
 }
 

@@ -55,6 +55,8 @@ pub(super) struct MemberFlags {
     pub feature_gates: FeatureGates,
 }
 
+pub(super) const DEFAULT_TOKEN: &str = "etcd-cluster";
+
 #[derive(Args)]
 #[allow(rustdoc::bare_urls, reason = "the comments are the text of --help")]
 pub(super) struct ClusterFlags {
@@ -67,11 +69,12 @@ pub(super) struct ClusterFlags {
     pub initial_cluster_state: ClusterState,
     /// Join the members of --initial-cluster without `member add`, and replace this member if its data is
     /// lost or damaged. A new cluster starts only once all listed members run without data, and never with
-    /// --initial-cluster-state=existing. Set this flag on all members
+    /// --initial-cluster-state=existing. Set this flag on all members, with an --initial-cluster-token that no
+    /// other cluster has
     #[arg(long)]
     pub auto_join: bool,
     /// Name of the cluster, equal on all members. Prevents members of different clusters from connecting
-    #[arg(long, default_value = "etcd-cluster")]
+    #[arg(long, default_value = DEFAULT_TOKEN)]
     pub initial_cluster_token: String,
     /// URLs at which other members reach this member, comma separated
     #[arg(long, default_value = "http://localhost:2380", value_parser = urls)]
@@ -101,7 +104,7 @@ pub(super) struct ClusterFlags {
     #[arg(long, default_value = "1")]
     pub max_learners: usize,
     /// Recover from the permanent loss of the other members: continue as a cluster of one with this member's
-    /// data. Remove this flag before you add members
+    /// data. Acts once: later starts ignore the flag while it stays set
     #[arg(long)]
     pub force_new_cluster: bool,
     /// With --force-new-cluster: number to add to the revision; earlier revisions count as compacted

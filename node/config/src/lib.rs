@@ -320,6 +320,12 @@ impl Config {
             "--auto-join needs --pre-vote=true, --strict-reconfig-check=true, and --initial-cluster instead of \
              the flags for discovery"
         );
+        ensure!(
+            !config.auto_join
+                || !["", cluster::DEFAULT_TOKEN].contains(&config.initial_cluster_token.as_str()),
+            "--auto-join needs an --initial-cluster-token that no other cluster has, such as production-eu-1: with \
+             the default, a member could join the wrong cluster. A member with data may change its token"
+        );
         let mut warnings = given.warnings;
         warnings.extend(config.feature_gates.warnings());
         warnings.extend(config.unsafe_no_fsync.then(|| FSYNC_WARNING.into()));

@@ -44,6 +44,8 @@ pub(crate) struct LogParts {
     /// See [`crate::net::transport::PeerSettings::fresh`].
     pub fresh: Arc<AtomicBool>,
     pub state_queue: StateQueue,
+    /// Ends a process that runs on an old copy of the data, with the reason.
+    pub end_outdated: Box<dyn Fn(&str) + Send>,
     pub observations: Observations,
 }
 
@@ -155,6 +157,9 @@ impl LogActor {
                 );
             }
             MemberEvent::Removed => drop(self.parts.shared.removed.send_replace(true)),
+            MemberEvent::Outdated(dismissal) => {
+                (self.parts.end_outdated)(&dismissal.explain(self.parts.shared.member.member))
+            }
             MemberEvent::HandingOver { to } => tracing::info!(
                 target: "quorate", transferee_id = %to,
                 "transferring leadership"

@@ -31,6 +31,8 @@ impl PeerInbox {
             PeerEvent::Closed(peer) => LogInput::PeerClosed(peer),
             PeerEvent::Banned(reason) => LogInput::Banned(reason),
             PeerEvent::Removed => LogInput::Removed,
+            PeerEvent::Dismissed(dismissal) => LogInput::Dismissed(dismissal),
+            PeerEvent::Superseded => LogInput::Superseded,
         };
         // If the log half has ended, the process is ending.
         let _ = self.inbox.send(Inbound { input, _share: Some(share) }).await;

@@ -16,7 +16,7 @@ use crate::{
 };
 use actix::{Actor, Arbiter, AsyncContext, Context, Handler, StreamHandler};
 use quorate_core::{
-    member::{LogInput, StateEffect, StateHalf, StateInput},
+    member::{DigestEvent, LogInput, StateEffect, StateHalf, StateInput},
     types::WriteNumber,
 };
 use quorate_web::Observations;
@@ -109,6 +109,9 @@ impl StateActor {
             }
             StateEffect::Snapshot(notice) => self.parts.snapshots.note(&notice, &self.parts.observations),
             StateEffect::Digest(notice) => {
+                if matches!(notice, DigestEvent::Diverged(_)) {
+                    self.parts.persister.mark_diverged();
+                }
                 self.parts.snapshots.note_digest(&notice, &self.parts.observations)
             }
             // If the log half has ended, it has logged the reason, and the process ends.

@@ -126,6 +126,20 @@ impl Endpoint {
         schemes.into_iter().flatten().map(|is_secure| self.bound.describe(is_secure)).collect()
     }
 
+    /// Keeps the port, but refuses connections, so that clients choose another member instead of waiting.
+    pub(crate) fn refuse_connections(&self) {
+        if let Bound::Tcp(listener) = &self.bound {
+            // After a failure, clients wait as they do for any starting member.
+            let _ = SockRef::from(listener).shutdown(std::net::Shutdown::Read);
+        }
+    }
+
+    /// Undoes [`Self::refuse_connections`].
+    pub(crate) fn accept_connections(&self) -> io::Result<()> {
+        let Bound::Tcp(listener) = &self.bound else { return Ok(()) };
+        SockRef::from(listener).listen(BACKLOG)
+    }
+
     /// Applies options, with TLS only if a URL of this endpoint has a secure scheme.
     #[must_use]
     pub fn with_options(self, options: &ListenerOptions) -> (Bound, ListenerOptions) {

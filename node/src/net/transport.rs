@@ -29,13 +29,13 @@ use crate::{clock::Clock, limits::byte_budget::ByteBudget, net::Stream, telemetr
 pub(crate) use clocks::MemberClocks;
 pub(crate) use dial::{ask, request_join, request_members};
 use frame::{FrameReader, RECEIVE_BYTES};
-use hello::{HelloReply, PROTOCOL, PeerIdentity, PeerRejection};
+use hello::{HelloReply, PROTOCOL, PeerIdentity};
 pub(crate) use limits::ANSWER_TIMEOUT;
 use limits::{HELLO_BYTES, SILENCES_MAX};
 pub use peer_tls::PeerTls;
 use peers::Peers;
 use quorate_core::{
-    cluster::admission::{Addresses, Admission, OwnLog, Roster},
+    cluster::admission::{Addresses, Admission, AdmissionError, Dismissal, OwnLog, Roster},
     cluster::auto_join::{Application, JoinReply},
     consensus::{Configuration, Envelope},
     storage::codec,
@@ -46,6 +46,7 @@ pub(crate) use quorate_wire::hello;
 use serde::Serialize;
 use std::{
     io,
+    net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -67,6 +68,10 @@ pub enum PeerEvent {
     Banned(String),
     /// Peers report that this member was removed from the cluster.
     Removed,
+    /// A peer has evidence that this process must stop.
+    Dismissed(Dismissal),
+    /// The cluster that this one has replaced still runs.
+    Superseded,
 }
 
 /// Receives events. While the future is pending, nothing more is read from that peer.
@@ -82,7 +87,7 @@ pub type Answer = Arc<dyn Fn(Vec<u8>) -> futures::future::BoxFuture<'static, Vec
 
 /// Answers a process that wants to become a member.
 pub type AnswerApplication =
-    Arc<dyn Fn(Application) -> futures::future::BoxFuture<'static, JoinReply> + Send + Sync>;
+    Arc<dyn Fn(Application, SocketAddr) -> futures::future::BoxFuture<'static, JoinReply> + Send + Sync>;
 
 /// Settings and callbacks of the transport.
 #[derive(Clone)]
@@ -90,6 +95,8 @@ pub(crate) struct PeerSettings {
     pub cluster: ClusterId,
     pub member: MemberId,
     pub incarnation: Incarnation,
+    /// See [`PeerIdentity::token`].
+    pub token: Option<u32>,
     /// A random number that identifies this process.
     pub process: u64,
     /// Whether this data directory has no entries from a leader yet.
@@ -106,10 +113,10 @@ pub(crate) struct PeerSettings {
     pub version_page: String,
     pub deliver: Deliver,
     pub roster: CurrentRoster,
+    pub has_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     pub newest_roster: NewestRoster,
     pub answer: Answer,
-    /// `None` without `--auto-join`.
-    pub sponsor: Option<AnswerApplication>,
+    pub sponsor: AnswerApplication,
     pub observations: Observations,
     pub traffic: Traffic,
     pub clocks: MemberClocks,
@@ -134,7 +141,9 @@ struct Inner {
 impl Transport {
     #[must_use]
     pub(crate) fn new(settings: PeerSettings) -> Self {
-        let admission = Mutex::new(Admission::new(settings.cluster, settings.member, settings.silence));
+        let admission = Mutex::new(
+            Admission::new(settings.cluster, settings.member, settings.silence).with_token(settings.token),
+        );
         let peers = Mutex::new(Peers::new(Addresses::new(settings.member, settings.peer_urls.clone())));
         Self(Arc::new(Inner {
             settings,
@@ -186,9 +195,9 @@ impl Transport {
     }
 
     /// Checks whether a process that has identified itself may connect.
-    fn admit(&self, peer: &PeerIdentity, peer_urls: &[String]) -> Result<(), PeerRejection> {
+    fn admit(&self, peer: &PeerIdentity, peer_urls: &[String]) -> Result<(), AdmissionError> {
         let roster = (self.0.settings.roster)();
-        Ok(self.admission().check(peer, peer_urls, &roster, Clock.now().monotonic)?)
+        self.admission().check(peer, peer_urls, &roster, Clock.now().monotonic)
     }
 
     /// A connection without progress for this time is closed.
@@ -213,6 +222,7 @@ impl Transport {
         let event = match reply {
             HelloReply::Banned(reason) => PeerEvent::Banned(reason),
             HelloReply::Removed => PeerEvent::Removed,
+            HelloReply::Dismissed(_, dismissal) => PeerEvent::Dismissed(dismissal),
             HelloReply::Accepted(_) | HelloReply::Rejected(_) => return,
         };
         (self.0.settings.deliver)(event).await;
@@ -226,14 +236,19 @@ impl Transport {
 
     fn identity(&self) -> PeerIdentity {
         let settings = &self.0.settings;
+        let roster = (settings.roster)();
         PeerIdentity {
             cluster: settings.cluster,
             member: settings.member,
             release: env!("CARGO_PKG_VERSION").into(),
             incarnation: settings.incarnation,
             process: settings.process,
+            token: settings.token,
             fresh: settings.fresh.load(Ordering::Relaxed),
             log_end: settings.own_log.lock().unwrap_or_else(PoisonError::into_inner).proven(),
+            lineage: roster.lineage.id,
+            is_imported: roster.is_imported,
+            has_leader: (settings.has_leader)(),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The start of a member with `--auto-join`. [`quorate_core::cluster::auto_join`] makes the decisions.
 
 use super::{
+    outdated,
     recover::{BeyondRepair, Flags, RecoveredMember, recover},
     sponsor::plan,
 };
@@ -22,14 +23,17 @@ use quorate_core::{
     cluster::{
         auto_join::{
             Applicant, Application, Decision, JoinReply, REPLACEMENTS_MAX, REPLACEMENTS_PERIOD, graduation,
-            id_to_keep,
+            id_to_keep, seat,
         },
         joining::{ASK_AGAIN_AFTER, Place},
     },
-    types::MemberId,
+    types::{LineageId, MemberId, entry::MembershipChange},
     wal::Identity,
 };
-use quorate_web::backend::{Backend as _, Context};
+use quorate_web::{
+    ServerContext,
+    backend::{Backend as _, Context},
+};
 use std::{
     cell::RefCell,
     env, fs,
@@ -64,9 +68,18 @@ pub(super) fn recover_or_join(
         let flags = Flags { founding: config.founding(), discover: None, join: Some(&join) };
         recover(directory, &flags, config.memory)
     };
+    let mut lineage = None;
     let cause = match recover_at(None) {
-        Ok(recovered) if !is_removed(&recovered) => return Ok(Some(recovered)),
-        Ok(recovered) => anyhow!("member {} was removed from the cluster", recovered.identity.member),
+        Ok(recovered) => {
+            lineage = recovered.announced.lineage;
+            match outdated::reason(directory, &recovered.identity)? {
+                Some(reason) => anyhow!(reason),
+                None if is_removed(&recovered) => {
+                    anyhow!("member {} was removed from the cluster", recovered.identity.member)
+                }
+                None => return Ok(Some(recovered)),
+            }
+        }
         Err(error) if error.is::<NoEntries>() || error.is::<BeyondRepair>() => error,
         Err(error) => return Err(error),
     };
@@ -86,17 +99,26 @@ pub(super) fn recover_or_join(
         Some(NoEntries(known)) => (false, known.clone()),
         None => (true, None),
     };
-    let may_found = !has_data
+    // No other member can repair a single one, so its backup must.
+    let restores_alone = config.backup.restore_from.is_some()
+        && founding.members.len() == 1
+        && (!has_data || cause.is::<BeyondRepair>());
+    let may_found = (restores_alone || !has_data && aside::count_within(directory, Duration::MAX) == 0)
         && known.is_none()
-        && aside::count_within(directory, Duration::MAX) == 0
         && config.initial_cluster_state == ClusterState::New;
     let root = directory.root();
     let mut kept = id_to_keep(owner::applicant(root)?, owner::read(root)?.filter(|_| has_data));
     loop {
         let member = kept.take().unwrap_or_else(|| MemberId(u64::from_le_bytes(random())));
         owner::record_applicant(root, member)?;
-        match system.block_on(Box::pin(apply(config, &founding, member, may_found, endpoints, tls)))? {
-            Decision::Found => return clear(directory).map(|()| None),
+        let application = application(config, &founding, member, lineage);
+        match system.block_on(Box::pin(apply(config, &founding, application, may_found, endpoints, tls)))? {
+            Decision::Found => {
+                if has_data {
+                    aside::move_all(directory)?;
+                }
+                return clear(directory).map(|()| None);
+            }
             Decision::Join(place) => {
                 tracing::info!(target: "quorate", member_id = %member, "joining the cluster as a learner");
                 if has_data || known.as_ref().is_some_and(|known| *known != place.identity) {
@@ -125,23 +147,43 @@ fn is_removed(recovered: &RecoveredMember) -> bool {
         || env::var(REMOVED_VARIABLE).is_ok_and(|removed| removed == member.to_string())
 }
 
+/// The peer URLs of this member, or those of each other member.
+fn urls_of(founding: &Founding, is_own: bool) -> Vec<Vec<String>> {
+    let members = founding.members.iter().filter(|(id, _)| (*id == founding.member) == is_own);
+    members.map(|(_, urls)| urls.clone()).collect()
+}
+
+fn application(
+    config: &Config,
+    founding: &Founding,
+    member: MemberId,
+    lineage: Option<LineageId>,
+) -> Application {
+    let others = config.initial_cluster.iter().flatten().filter(|(name, _)| **name != config.name);
+    Application {
+        member,
+        name: config.name.clone(),
+        peer_urls: urls_of(founding, true).concat(),
+        token: config.initial_cluster_token.clone(),
+        planned: founding.cluster,
+        listed: others.flat_map(|(name, urls)| urls.iter().map(|url| seat(name, url.as_str()))).collect(),
+        lineage,
+    }
+}
+
 /// Serves the peer port and asks the other members, until there is a decision.
 async fn apply(
     config: &Config,
     founding: &Founding,
-    member: MemberId,
+    application: Application,
     may_found: bool,
     endpoints: &[Endpoint],
     tls: &PeerTls,
 ) -> Result<Decision> {
-    let urls_of = |is_own: bool| -> Vec<Vec<String>> {
-        let members = founding.members.iter().filter(|(id, _)| (*id == founding.member) == is_own);
-        members.map(|(_, urls)| urls.clone()).collect()
-    };
-    let (name, token) = (config.name.clone(), config.initial_cluster_token.clone());
-    let request = JoinRequest::Apply(Application { member, name, peer_urls: urls_of(true).concat(), token });
+    let (member, request) = (application.member, JoinRequest::Apply(application));
     let (plan, now) = (may_found.then(|| plan(config, founding)), Clock.now().monotonic);
-    let applicant = RefCell::new(Applicant::new(member, urls_of(false), plan, config.election_timeout, now));
+    let applicant =
+        RefCell::new(Applicant::new(member, urls_of(founding, false), plan, config.election_timeout, now));
     let mut lobbies = FuturesUnordered::new();
     for endpoint in endpoints {
         let Bound::Tcp(listener) = &endpoint.bound else { continue };
@@ -181,15 +223,20 @@ async fn ask_in_rounds(applicant: &RefCell<Applicant>, request: &JoinRequest, tl
     }
 }
 
-/// Asks for a vote as long as this member is a learner. `listed`: the number of members in its flags.
-pub(super) async fn graduate(backend: MemberHandle, own: MemberId, listed: usize) {
+/// Asks for a vote as long as this member is a learner.
+pub(super) async fn graduate(config: &Config, backend: &MemberHandle, server: &ServerContext, own: MemberId) {
+    let listed = config.initial_cluster.as_ref().map_or(0, |members| members.len());
     let mut logged_at = Instant::now();
-    while backend.current().configuration().learners.contains(&own) {
-        if let Some(change) = graduation(own, &backend.current().members(), listed)
-            && backend.reconfigure(change, Context::internal(None)).await.is_ok()
-        {
-            tracing::info!(target: "quorate", "this member has caught up, and votes from now on");
-        } else if logged_at.elapsed() >= REMINDER_INTERVAL {
+    let is_learner = || backend.current().configuration().learners.contains(&own);
+    if !is_learner() {
+        return;
+    }
+    while is_learner() {
+        if let Some(change) = graduation(own, &backend.current().members(), listed) {
+            // The list of members shows the outcome, even after a timeout.
+            let _ = backend.reconfigure(change, Context::internal(None)).await;
+        }
+        if logged_at.elapsed() >= REMINDER_INTERVAL {
             tracing::warn!(
                 target: "quorate",
                 "this member stays a learner until it has caught up and a quorum would survive its failure; \
@@ -198,6 +245,10 @@ pub(super) async fn graduate(backend: MemberHandle, own: MemberId, listed: usize
             logged_at = Instant::now();
         }
         sleep(ASK_AGAIN_AFTER).await;
+    }
+    if backend.current().configuration().is_voter(own) {
+        server.note_join(&MembershipChange::Graduate(own), &config.name, None);
+        tracing::info!(target: "quorate", "this member has caught up, and votes from now on");
     }
 }
 

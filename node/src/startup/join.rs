@@ -100,7 +100,8 @@ mod tests {
         };
         let members =
             ["http://127.0.0.1:1", "http://[0:0:0:0:0:0:0:1]:2", "http://10.0.0.1:2"].map(member).into();
-        let members = use_urls_of_flags(ClusterMembers { cluster: ClusterId(7), members }, &flags);
+        let members =
+            use_urls_of_flags(ClusterMembers { cluster: ClusterId(7), members, lineage: None }, &flags);
         let urls: Vec<&str> = members.members.iter().map(|member| member.peer_urls[0].as_str()).collect();
         assert_eq!(urls, ["http://localhost:1", "http://[::1]:2", "http://10.0.0.1:2"]);
     }

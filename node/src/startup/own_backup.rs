@@ -1,19 +1,30 @@
 //! `--backup-to`: the leader runs `quorate backup` as a child process, so that neither a slow bucket nor a crash of
 //! the backup reaches the member. The child connects through a private Unix socket, on which it is the user root.
 
+pub(super) mod master_key;
+
 use crate::{
     actors::{MemberHandle, Shared},
+    clock::Clock,
     net::listen::{Bound, ListenerOptions, readiness::Readiness},
-    storage::{error::failed, owner},
+    storage::error::failed,
 };
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},
     metrics::{MetricType, gauge::ConstGauge},
 };
 use quorate_config::{Config, bucket_limits::MARGIN_BYTES};
-use quorate_web::backend::Backend as _;
+use quorate_core::{
+    cluster::lineage::Lineage,
+    command::{Alarm, AlarmChange, AlarmKind, Command as Proposal},
+    types::{MemberId, timeline::Timeline},
+};
+use quorate_web::{
+    BackupHealth, Observations,
+    backend::{Backend as _, Context},
+};
 use std::{
     env, fmt,
     fs::{self, DirBuilder, File},
@@ -23,8 +34,8 @@ use std::{
     },
     path::{PathBuf, absolute},
     process::Stdio,
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
@@ -34,11 +45,23 @@ use tokio::{
 };
 
 /// The names and descriptions of the gauges of a backup.
-pub const GAUGES: [(&str, &str); 4] = [
+pub const GAUGES: [(&str, &str); 5] = [
     ("quorate_backup_changes_saved_until_timestamp_seconds", "Time up to which all changes are saved"),
     ("quorate_backup_snapshot_timestamp_seconds", "Time of the newest snapshot"),
     ("quorate_backup_verified_timestamp_seconds", "Time of the newest successful trial restore"),
     ("quorate_backup_failing", "Tasks with a failed last attempt"),
+    ("quorate_backup_refused", "Whether the backup has data that the cluster must not replace: 1 is yes"),
+];
+/// The exit code of a child that must not write to the backup.
+pub const REFUSED: u8 = 20;
+/// As [`REFUSED`], if the backup proves that the cluster went back in time.
+pub const SUPERSEDED: u8 = 21;
+const EVENTS: [(&str, &str); 2] = [
+    ("quorate_restored_timestamp_seconds", "Time of the last restore or recovery of the cluster, or 0"),
+    (
+        "quorate_replaced_timestamp_seconds",
+        "Time at which this process last let a member replace itself, or 0",
+    ),
 ];
 /// Interval at which the role, the free space and the metrics of the child are read.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -49,10 +72,21 @@ const FAILING: &str = "quorate_backup_failing 1";
 const WORK: &str = "work";
 const METRICS: &str = "work/metrics";
 
-/// The values of [`GAUGES`], while this member leads.
-#[derive(Clone, Debug, Default)]
-pub(super) struct BackupMetrics(Arc<Mutex<Option<[f64; 4]>>>);
+/// The source of the metrics and of the verdict on the backup.
+#[derive(Clone, Debug)]
+pub(super) struct BackupMetrics {
+    values: Arc<Mutex<Values>>,
+    observations: Observations,
+}
 
+#[derive(Debug, Default)]
+struct Values {
+    /// The start of this leadership, and the values of [`GAUGES`].
+    leading: Option<(Instant, [f64; 5])>,
+    restored_ms: u64,
+}
+
+#[derive(Clone)]
 pub(super) struct Supervisor {
     pub config: Config,
     pub backend: MemberHandle,
@@ -77,9 +111,10 @@ impl Supervisor {
                 target: "quorate", path = %folder.display(), %error,
                 "cannot create the socket for --backup-to: this member runs no backup until it restarts"
             );
-            self.metrics.update(FAILING);
         }
+        actix_rt::spawn(self.clone().report_health(socket.is_ok()));
         let socket = socket.ok()?;
+        actix_rt::spawn(self.clone().follow_master_key(to.clone()));
         actix_rt::spawn(self.supervise(to));
         Some((
             Bound::Unix(socket),
@@ -96,15 +131,40 @@ impl Supervisor {
         raft.leader == Some(raft.member)
     }
 
+    /// The age must also grow while no child runs.
+    async fn report_health(self, can_run: bool) {
+        let mut worked = Instant::now();
+        loop {
+            if self.leads() {
+                self.metrics.update(if can_run { "" } else { FAILING });
+            } else {
+                self.metrics.values().leading = None;
+            }
+            let leading = self.metrics.values().leading;
+            if leading.is_none_or(|(_, [.., failing, _])| failing < 1.0) {
+                worked = Instant::now();
+            }
+            let health = leading.map(|(since, [saved_s, .., refused])| {
+                let age_ms = Clock.now().wall.0.saturating_sub((saved_s * 1e3) as u64);
+                BackupHealth {
+                    behind_ms: if saved_s > 0.0 { age_ms } else { since.elapsed().as_millis() as u64 },
+                    failing_ms: worked.elapsed().as_millis() as u64,
+                    is_refused: refused > 0.0,
+                }
+            });
+            self.metrics.observations.set_backup(health);
+            sleep(INTERVAL).await;
+        }
+    }
+
     async fn supervise(self, to: String) {
-        let mut pause = PAUSE;
+        let (mut pause, mut lacked_room) = (PAUSE, None);
         loop {
             while !self.leads() {
-                *self.metrics.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
                 sleep(INTERVAL).await;
             }
             let began = Instant::now();
-            let ended = self.run_child(&to).await;
+            let ended = self.run_child(&to, &mut lacked_room).await;
             let work = self.folder().join(WORK);
             // The next child deletes any rest.
             let _ = spawn_blocking(move || fs::remove_dir_all(work)).await;
@@ -117,28 +177,34 @@ impl Supervisor {
                 self.metrics.update(FAILING);
                 sleep(pause).await;
             } else {
-                // A first attempt often collides with the last upload of the old leader. Such failures must not add up.
                 pause = PAUSE;
             }
         }
     }
 
-    /// Succeeds when this member no longer leads. Returning kills the child.
-    async fn run_child(&self, to: &str) -> Result<()> {
-        self.require_room(to, 2 * self.backend.status().db_bytes_in_use.unsigned_abs())?;
+    /// Succeeds when this member no longer leads, or must turn trial restores on or off. Returning kills the child.
+    async fn run_child(&self, to: &str, lacked_room: &mut Option<Instant>) -> Result<()> {
+        let verify_interval = self.verify_interval(lacked_room);
         let work = self.folder().join(WORK);
         fs::create_dir_all(&work).map_err(failed("create", &work))?;
-        let mut child = self.command(to)?.spawn().context("cannot start `quorate backup`")?;
+        let mut command = self.command(to)?;
+        command.arg("--for-member").arg(format!("--verify-interval={}ms", verify_interval.as_millis()));
+        let mut child = command.spawn().context("cannot start `quorate backup`")?;
         tracing::info!(target: "quorate", to, "this member runs the backup");
         // The child exits when this pipe closes, so it never outlives the member.
         let _input = child.stdin.take();
         let mut errors = BufReader::new(child.stderr.take().context("the backup has no pipe")?).lines();
-        while self.leads() {
-            self.require_room(to, 0)?;
+        while self.leads() && self.verify_interval(lacked_room) == verify_interval {
             self.metrics.update(&fs::read_to_string(self.folder().join(METRICS)).unwrap_or_default());
             let Ok(line) = tokio::time::timeout(INTERVAL, errors.next_line()).await else { continue };
             let Some(error) = line? else {
                 let status = child.wait().await?;
+                if let Some(Ok(code @ (REFUSED | SUPERSEDED))) = status.code().map(u8::try_from) {
+                    self.metrics.update("quorate_backup_refused 1");
+                    if code == SUPERSEDED {
+                        self.raise_alarm(to).await;
+                    }
+                }
                 bail!("`quorate backup` has ended with {status}");
             };
             tracing::warn!(target: "quorate", to, error, "the backup has a problem");
@@ -146,15 +212,30 @@ impl Supervisor {
         Ok(child.kill().await?)
     }
 
-    /// The working copy of a bucket must not raise the alarm NOSPACE.
-    fn require_room(&self, to: &str, bytes: u64) -> Result<()> {
-        let disk = *self.shared.disk.borrow();
-        let (room, needed) = (disk.spare_bytes(self.backend.current().state_size()), bytes + MARGIN_BYTES);
-        ensure!(
-            room >= needed || !to.contains("://"),
-            "the backup needs {needed} bytes in --data-dir, but only {room} are available: enlarge the disk"
+    async fn raise_alarm(&self, to: &str) {
+        let alarm = Alarm { member: MemberId(0), kind: AlarmKind::Superseded };
+        tracing::error!(
+            target: "quorate", to,
+            "the backup has newer data than this cluster, so the alarm CORRUPT stops all writes. Restore the backup \
+             with --restore-from. To keep this data instead, choose a new --backup-to and run `quorate alarm disarm`"
         );
-        Ok(())
+        let raise = Proposal::Alarm(AlarmChange { alarm, active: true });
+        // After a failure, the next child finds the same proof.
+        let _ = self.backend.propose(raise, Context::internal(None), &mut Timeline::default()).await;
+    }
+
+    /// Zero for one interval after the disk was nearly full, because a trial restore must not raise NOSPACE.
+    fn verify_interval(&self, lacked_room: &mut Option<Instant>) -> Duration {
+        let (disk, interval) = (*self.shared.disk.borrow(), self.config.backup.backup_verify_interval);
+        if interval.is_zero() || disk.spare_bytes(self.backend.current().state_size()) >= MARGIN_BYTES {
+            lacked_room.take_if(|since| since.elapsed() >= interval.max(PAUSE_MAX));
+        } else if lacked_room.replace(Instant::now()).is_none() {
+            tracing::warn!(
+                target: "quorate",
+                "the backup continues without trial restores, because --data-dir is nearly full: enlarge the disk"
+            );
+        }
+        if lacked_room.is_some() { Duration::ZERO } else { interval }
     }
 
     fn command(&self, to: &str) -> Result<Command> {
@@ -170,12 +251,9 @@ impl Supervisor {
             METRICS,
         ]);
         command.arg("--to").arg(if to.contains("://") { PathBuf::from(to) } else { absolute(to)? });
-        command.arg(format!("--for-member={:x}", founding.map_or(0, |founding| founding.cluster.0)));
-        let since = owner::since(&self.config.data_dir).unwrap_or_else(|_| SystemTime::now());
-        command.arg(format!("--member-since={}", since.duration_since(UNIX_EPOCH)?.as_millis()));
+        command.args(founding.map(|founding| format!("--owner={}", founding.cluster)));
         command.arg(format!("--retention={}ms", backup.backup_retention.as_millis()));
         command.arg(format!("--base-interval={}ms", backup.backup_base_interval.as_millis()));
-        command.arg(format!("--verify-interval={}ms", backup.backup_verify_interval.as_millis()));
         if let Some(file) = &backup.backup_encryption_key_file {
             command.arg("--encryption-key-file").arg(absolute(file)?);
         }
@@ -193,10 +271,23 @@ impl Supervisor {
 }
 
 impl BackupMetrics {
+    pub fn new(observations: Observations) -> Self {
+        Self { values: Arc::default(), observations }
+    }
+
+    pub fn note_lineage(&self, lineage: &Lineage) {
+        self.values().restored_ms = lineage.forks.first().map_or(0, |_| lineage.began.0);
+    }
+
+    fn values(&self) -> MutexGuard<'_, Values> {
+        self.values.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Adopts the values in a text of Prometheus' format.
     fn update(&self, text: &str) {
-        let mut values = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for ((name, _), value) in GAUGES.into_iter().zip(values.get_or_insert_default()) {
+        let mut values = self.values();
+        let (_, gauges) = values.leading.get_or_insert_with(|| (Instant::now(), Default::default()));
+        for ((name, _), value) in GAUGES.into_iter().zip(gauges) {
             *value = text
                 .lines()
                 .find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok())
@@ -207,8 +298,10 @@ impl BackupMetrics {
 
 impl Collector for BackupMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let values = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for ((name, help), value) in GAUGES.into_iter().zip(values.into_iter().flatten()) {
+        let Values { leading, restored_ms } = *self.values();
+        let times = [restored_ms, self.observations.replaced_at_ms()].map(|ms| ms as f64 / 1e3);
+        let gauges = GAUGES.into_iter().zip(leading.into_iter().flat_map(|(_, gauges)| gauges));
+        for ((name, help), value) in EVENTS.into_iter().zip(times).chain(gauges) {
             ConstGauge::new(value).encode(encoder.encode_descriptor(
                 name,
                 help,

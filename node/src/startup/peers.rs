@@ -16,6 +16,7 @@ use quorate_config::{Config, memory::PEER_INBOX};
 use quorate_core::{
     cluster::{
         admission::{Announced, OwnLog, Roster},
+        auto_join::token_checksum,
         joining::CONFIRM_TIMEOUT,
     },
     types::timeline::Timeline,
@@ -52,6 +53,7 @@ pub(super) fn settings(
         member: shared.member.member,
         incarnation: shared.member.incarnation,
         process,
+        token: config.auto_join.then(|| token_checksum(&config.initial_cluster_token)),
         fresh: Arc::clone(fresh),
         own_log: Arc::clone(own_log),
         ping_interval: config.election_timeout / 4,
@@ -66,14 +68,18 @@ pub(super) fn settings(
             let (shared, announced) = (Arc::clone(&shared), announced.clone());
             move || Roster::new(&shared.view.borrow(), &announced)
         }),
+        has_leader: Arc::new({
+            let shared = Arc::clone(&shared);
+            move || shared.leadership.borrow().leader.is_some()
+        }),
         answer: Arc::new({
             let (backend, server) = (backend.clone(), context.server_context.clone());
             move |question| Box::pin(answer_member(backend.clone(), server.clone(), question))
         }),
-        sponsor: config.auto_join.then(|| {
+        sponsor: {
             let begun = own_log.lock().unwrap_or_else(PoisonError::into_inner).begun().term;
-            answer_applications(config, backend.clone(), Arc::clone(&shared), tls.clone(), begun)
-        }),
+            answer_applications(config, context, announced.lineage, tls.clone(), begun)
+        },
         observations: context.server_context.observations().clone(),
         newest_roster: Arc::new(move || {
             let (backend, announced) = (backend.clone(), announced.clone());

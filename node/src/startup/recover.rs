@@ -22,6 +22,7 @@ use quorate_core::{
         admission::Announced,
         auto_join::is_beyond_repair,
         feature_level::FeatureLevel,
+        lineage,
         start::{self, LogFound, Place, Start, StateFound},
     },
     consensus::{Configuration, Entry},
@@ -123,10 +124,11 @@ pub fn recover(directory: &DataDir, flags: &Flags<'_>, memory: MemoryBudget) -> 
     let Found { log, state, machine, state_number, .. } = found;
     let store = state.map_err(anyhow::Error::msg)?.store;
     let founded = decision == Start::BeginAsNew;
-    let (identity, entries, bootstrap) = begin(directory, log.as_ref().ok(), flags)?;
+    let (identity::Place { identity, configuration: bootstrap, lineage: joined }, entries) =
+        begin(directory, log.as_ref().ok(), flags)?;
     tidy_log(directory, &files, founded)?;
     owner::record(directory.root(), identity.member)?;
-    let log = log.unwrap_or_else(|_| {
+    let mut log = log.unwrap_or_else(|_| {
         Planner::bootstrap_encrypted(identity, entries, WalSettings::default(), random(), cipher(directory))
     });
     log_repairs(directory, &log, &store);
@@ -142,17 +144,19 @@ pub fn recover(directory: &DataDir, flags: &Flags<'_>, memory: MemoryBudget) -> 
         );
         machine.mark_diverged();
     }
+    log.learn_lineage(lineage::of_data(&log, machine.view().lineage().id).or(joined));
     let (identity, incarnation) = (log.identity.clone(), log.incarnation);
     MEMBER_NAMES.learn(machine.view().members().into_iter().map(|member| (member.id, member.name)));
     let Phases { state_ms, log_ms, index_ms, .. } = phases;
     tracing::info!(
         target: "quorate",
         member_id = %identity.member, cluster_id = %identity.cluster, incarnation = log.incarnation.0,
+        lineage = log.planner.lineage().map(tracing::field::display),
         applied = machine.applied().index.0, replayed = log.entries.len(), founded, state_ms, log_ms,
         index_ms, "recovered"
     );
     delete_unused_states(directory, state_number, &log)?;
-    let announced = Announced::in_log(&log.entries);
+    let announced = Announced::in_log(&log);
     Ok(RecoveredMember { identity, incarnation, founded, announced, log, store, machine, bootstrap })
 }
 
@@ -361,7 +365,7 @@ fn delete_unused_states(directory: &DataDir, current: StateNumber, log: &Recover
             target: "quorate", path = %path.display(), state = current.0,
             "deleting an unused state directory"
         );
-        StateStore::delete(&path)?;
+        StateStore::retire(&path)?;
     }
     Ok(())
 }
@@ -373,12 +377,13 @@ fn begin(
     directory: &DataDir,
     log: Option<&Recovered>,
     flags: &Flags<'_>,
-) -> Result<(Identity, Vec<Entry>, Configuration)> {
+) -> Result<(identity::Place, Vec<Entry>)> {
     let is_empty = log.is_none_or(|log| log.planner.end().index == LogIndex(0));
     if let (Some(join), true) = (flags.join, is_empty) {
-        let identity::Place { identity, configuration } = join(log.map(|log| log.identity.clone()))?;
+        let place = join(log.map(|log| log.identity.clone()))?;
+        let identity = &place.identity;
         return match log.map(|log| &log.identity) {
-            Some(owner) if *owner != identity => bail!(
+            Some(owner) if owner != identity => bail!(
                 "the data directory {} belongs to member {} of cluster {}, but the running cluster knows \
                  this member as {} of cluster {}. The directory has no data yet: delete it and start \
                  again",
@@ -388,21 +393,25 @@ fn begin(
                 identity.member,
                 identity.cluster
             ),
-            _ => Ok((identity, Vec::new(), configuration)),
+            _ => Ok((place, Vec::new())),
         };
     }
     let Some(log) = log else {
         let given = || flags.founding.as_ref().cloned().map_err(|error| anyhow!("{error:#}"));
         let founding = flags.discover.map_or_else(given, |discover| discover())?;
-        let (entries, bootstrap) = bootstrap_entries(&founding.members);
-        return Ok((founding.identity(), entries, bootstrap));
+        let (entries, configuration) = bootstrap_entries(&founding.members);
+        return Ok((
+            identity::Place { identity: founding.identity(), configuration, lineage: None },
+            entries,
+        ));
     };
     let founding = flags.founding.as_ref().ok();
     let founding =
         founding.filter(|founding| flags.discover.is_none() && founding.identity() == log.identity);
     let named = founding.map(|founding| bootstrap_entries(&founding.members).1);
     // If this list is empty, the other members still connect to this one.
-    Ok((log.identity.clone(), Vec::new(), start::first_members(log).cloned().or(named).unwrap_or_default()))
+    let configuration = start::first_members(log).cloned().or(named).unwrap_or_default();
+    Ok((identity::Place { identity: log.identity.clone(), configuration, lineage: None }, Vec::new()))
 }
 
 /// An open state store, and the last applied entry if the store contains data.

@@ -15,13 +15,13 @@ use std::{fs, path::Path};
 /// This file exists while the data of a restore is incomplete. The member has not run with that data.
 const MARKER: &str = "member/restoring-backup";
 
-/// Writes the state and the log, and returns the restored revision.
-pub type Restore = fn(&Request<'_>) -> Result<Revision>;
+/// Writes the state and the log, and returns the restored revision with warnings for the operator.
+pub type Restore = fn(&Request<'_>) -> Result<(Revision, Vec<String>)>;
 
 /// The argument of [`Restore`].
 #[derive(Debug)]
 pub struct Request<'a> {
-    /// A directory, or the URL of a bucket.
+    /// A directory, a snapshot file, or the URL of a bucket.
     pub location: &'a Path,
     /// The other flags.
     pub settings: &'a BackupSettings,
@@ -69,7 +69,10 @@ pub(super) fn run(request: &Request<'_>, restore: Restore) -> Result<()> {
     tracing::info!(target: "quorate", %from, "restoring the backup (--restore-from)");
     durable::replace(&marker, &[]).map_err(failed("create", &marker))?;
     let restored = restore(request).inspect_err(|_| drop(discard_unfinished(request.directory)));
-    let revision = restored.with_context(|| format!("cannot restore {from} (--restore-from)"))?;
+    let (revision, warnings) = restored.with_context(|| format!("cannot restore {from} (--restore-from)"))?;
+    for warning in warnings {
+        tracing::warn!(target: "quorate", %from, "{warning}");
+    }
     tracing::info!(target: "quorate", %from, revision = revision.0, "restored the backup");
     delete(&marker)
 }

@@ -2,7 +2,7 @@
 
 use super::own_backup::{BackupMetrics, Supervisor};
 use super::{
-    Sockets, Tls, applicant, banner, log_removed, peers,
+    Sockets, Tls, applicant, banner, force, log_removed, new_lineage, outdated, peers,
     recover::RecoveredMember,
     service_manager::ServiceManager,
     settings,
@@ -91,7 +91,9 @@ pub(super) async fn serve(
     tls: Tls,
     stand_in: Option<StandIn>,
 ) -> Result<()> {
-    let (own, had_data) = (recovered.identity.member, !recovered.founded);
+    let own = recovered.identity.member;
+    // A member that learns at its start of an earlier removal joins again.
+    let mut may_rejoin = config.auto_join && !recovered.founded;
     // A learner that an operator has added stays a learner.
     let graduates = config.auto_join && owner::applicant(directory.root())? == Some(own);
     let member = RunningMember::start(config, directory, recovered, tls)?;
@@ -109,11 +111,16 @@ pub(super) async fn serve(
     let announce = async {
         member.compare_import().await;
         member.announce().await;
+        member.backup_metrics.note_lineage(member.backend.current().lineage());
+        may_rejoin = false;
+        force::spend(&member.config, &member.directory)?;
         member.context.server_context.observations().mark_current();
         actix_rt::spawn(peers::confirm_log(member.backend.clone(), Arc::clone(&member.own_log)));
         if graduates {
-            let listed = member.config.initial_cluster.as_ref().map_or(0, |members| members.len());
-            actix_rt::spawn(applicant::graduate(member.backend.clone(), own, listed));
+            // The vote may have to wait for the next member, which an operator starts only after this one.
+            member.service_manager.notify("READY=1");
+            // A learner rejects most requests, so clients must not choose this member yet.
+            applicant::graduate(&member.config, &member.backend, &member.context.server_context, own).await;
         }
         ready.send_replace(true);
         anyhow::Ok(())
@@ -122,7 +129,7 @@ pub(super) async fn serve(
         let mut announced = readiness.clone();
         tokio::select! {
             _ = announced.wait_for(|ready| *ready) => {}
-            () = member.until_diagnosis() => {}
+            () = member.until_diagnosis(graduates) => {}
         }
         server =
             Some(member.serve_clients(sockets.clients, sockets.http_clients, &Readiness(Some(readiness)))?);
@@ -135,7 +142,7 @@ pub(super) async fn serve(
     // This closes the connections that are still held back, so that an early stop does not wait for them.
     drop(ready);
     let reason = match early_stop {
-        Some(StopReason::Removed) if member.config.auto_join && had_data => applicant::start_again(own),
+        Some(StopReason::Removed) if may_rejoin => applicant::start_again(own),
         Some(reason) => reason,
         None => {
             member.report_ready(addresses);
@@ -215,7 +222,7 @@ impl RunningMember {
         let mut metrics = Registry::default();
         snapshots.register(&mut metrics);
         compactions.register(&mut metrics);
-        let backup_metrics = BackupMetrics::default();
+        let backup_metrics = BackupMetrics::new(observations.clone());
         metrics.register_collector(Box::new(backup_metrics.clone()));
         register_metrics(&mut metrics, &wal, &persister, &shared);
         register_features(&mut metrics, &config.feature_gates);
@@ -277,6 +284,7 @@ impl RunningMember {
             shared,
             fresh: Arc::clone(&fresh),
             state_queue,
+            end_outdated: outdated::ending(&directory, identity, config.auto_join),
             observations,
         };
         StateActor::start_on(&threads::arbiter("state-half"), state_parts, state_inputs);
@@ -368,6 +376,7 @@ impl RunningMember {
     }
 
     /// Publishes the name and the client URLs of this member, and returns once this member has applied them.
+    /// A new cluster draws its lineage first.
     async fn announce(&self) {
         let member = self.context.shared.member.member;
         let client_urls: Vec<String> =
@@ -375,11 +384,12 @@ impl RunningMember {
         let attributes = MemberAttributes { member, name: self.config.name.clone(), client_urls };
         let is_known = || {
             let view = self.backend.current();
-            view.members().iter().any(|known| {
-                known.id == member
-                    && known.name == attributes.name
-                    && known.client_urls == attributes.client_urls
-            })
+            view.lineage().id.is_some()
+                && view.members().iter().any(|known| {
+                    known.id == member
+                        && known.name == attributes.name
+                        && known.client_urls == attributes.client_urls
+                })
         };
         // First a linearizable read, for two reasons. The log may hold an earlier announcement that is not
         // applied yet. And after the read, this member serves no state older than the state that it served
@@ -390,8 +400,9 @@ impl RunningMember {
         while !(is_current && is_known()) {
             let (context, mut timeline) = (Context::internal(None), Timeline::default());
             let outcome = if is_current {
-                let publish = Command::Publish(attributes.clone());
-                self.backend.propose(publish, context, &mut timeline).await.map(drop)
+                let draw = self.backend.current().lineage().draw(new_lineage());
+                let command = draw.unwrap_or_else(|| Command::Publish(attributes.clone()));
+                self.backend.propose(command, context, &mut timeline).await.map(drop)
             } else {
                 self.backend.view(Consistency::Linearizable, context, &mut timeline).await.map(drop)
             };
@@ -420,14 +431,20 @@ impl RunningMember {
 
     /// Returns when the console may be served although this member is not ready. A new or lost state has no
     /// users, and would admit every client. So the state must name this member, and have the log applied.
-    async fn until_diagnosis(&self) {
+    async fn until_diagnosis(&self, graduates: bool) {
         let options = self.context.server_context.options();
         loop {
             sleep(DIAGNOSIS_AFTER).await;
             let (raft, view) = (self.backend.status().raft, self.backend.current());
             let is_named =
                 view.members().iter().any(|known| known.id == raft.member && !known.name.is_empty());
-            if options.console && options.gateway && is_named && view.applied().index >= raft.committed {
+            let is_joining = graduates && raft.is_learner;
+            if options.console
+                && options.gateway
+                && is_named
+                && !is_joining
+                && view.applied().index >= raft.committed
+            {
                 tracing::info!(target: "quorate", "this member is not ready; run `quorate status` for the cause");
                 return;
             }
@@ -440,6 +457,11 @@ impl RunningMember {
         http_clients: Vec<Endpoint>,
         readiness: &Readiness,
     ) -> Result<ServerHandle> {
+        clients
+            .iter()
+            .chain(&http_clients)
+            .try_for_each(Endpoint::accept_connections)
+            .context("cannot serve clients")?;
         let only_grpc = (!http_clients.is_empty()).then_some(HttpVersion::Http2);
         let options = |only| ListenerOptions {
             tls: self.client_tls.clone(),

@@ -4,6 +4,7 @@
 use crate::{
     actors::{MemberHandle, Shared},
     clock::Clock,
+    net::listen::WorkerContext,
     net::transport::{AnswerApplication, PeerTls, hello::JoinRequest, request_join},
 };
 use quorate_config::{Config, identity::Founding};
@@ -13,13 +14,15 @@ use quorate_core::{
         auto_join::{Application, JoinReply, Plan, Replacements, sponsor},
         joining::CONFIRM_TIMEOUT,
     },
-    types::{Term, timeline::Timeline},
+    types::{LineageId, Term, timeline::Timeline},
 };
 use quorate_web::{
+    ServerContext,
     api_error::ApiError,
     backend::{Backend as _, Consistency, Context},
 };
 use std::{
+    net::SocketAddr,
     sync::{Arc, Mutex, PoisonError},
     time::Instant,
 };
@@ -31,7 +34,11 @@ struct Sponsor {
     backend: MemberHandle,
     shared: Arc<Shared>,
     tls: PeerTls,
+    server: ServerContext,
+    auto_join: bool,
     token: String,
+    /// Has only the lineage: uncommitted announcements must not decide about an application.
+    announced: Announced,
     /// The cluster that the flags describe.
     founding: Option<(Plan, Founding)>,
     /// The term of the last entry at the start of this process.
@@ -45,30 +52,44 @@ pub(super) fn plan(config: &Config, founding: &Founding) -> Plan {
 
 pub(super) fn answer_applications(
     config: &Config,
-    backend: MemberHandle,
-    shared: Arc<Shared>,
+    context: &WorkerContext,
+    lineage: Option<LineageId>,
     tls: PeerTls,
     begun: Term,
 ) -> AnswerApplication {
     let token = config.initial_cluster_token.clone();
     let founding = config.founding().ok().map(|founding| (plan(config, &founding), founding));
-    let own =
-        Arc::new(Sponsor { backend, shared, tls, token, founding, begun, replacements: Mutex::default() });
-    Arc::new(move |application: Application| {
+    let own = Arc::new(Sponsor {
+        backend: context.backend(),
+        shared: Arc::clone(&context.shared),
+        server: context.server_context.clone(),
+        announced: Announced { lineage, ..Announced::default() },
+        tls,
+        auto_join: config.auto_join,
+        token,
+        founding,
+        begun,
+        replacements: Mutex::default(),
+    });
+    Arc::new(move |application: Application, from| {
         let own = Arc::clone(&own);
-        Box::pin(async move { own.answer(&application).await.unwrap_or_else(JoinReply::Wait) })
+        Box::pin(async move { own.answer(&application, from).await.unwrap_or_else(JoinReply::Wait) })
     })
 }
 
 impl Sponsor {
-    async fn answer(&self, application: &Application) -> Result<JoinReply, String> {
-        if application.token != self.token {
-            return Err("has a different --initial-cluster-token".into());
-        }
-        if let Some(plan) = self.open_plan() {
+    async fn answer(&self, application: &Application, from: SocketAddr) -> Result<JoinReply, String> {
+        if let Some(plan) = self.open_plan().filter(|_| self.auto_join && application.token == self.token) {
             return Ok(JoinReply::Founded(plan));
         }
         let (cluster, own) = (self.shared.member.cluster, self.shared.member.member);
+        let roster = || Roster::new(&self.backend.current(), &self.announced);
+        if let Err(reply) = application.check(&self.token, cluster, &roster()) {
+            return Ok(reply);
+        }
+        if !self.auto_join {
+            return Err("runs without --auto-join; set this flag on all members".into());
+        }
         let peer_urls = self.shared.configuration.borrow().peer_urls.get(&own).cloned().unwrap_or_default();
         let urls = &application.peer_urls;
         let occupant = match request_join(urls, &self.tls, &JoinRequest::Identify(peer_urls)).await {
@@ -83,7 +104,7 @@ impl Sponsor {
             self.backend.view(Consistency::Linearizable, context(), &mut Timeline::default()).await;
         confirmed.map_err(|_| NO_QUORUM)?;
         let decide = || {
-            let roster = Roster::new(&self.backend.current(), &Announced::default());
+            let roster = roster();
             let decision = sponsor(application, occupant, cluster, &roster);
             let leads = self.backend.status().raft.leader == Some(own);
             let mut replacements = self.replacements.lock().unwrap_or_else(PoisonError::into_inner);
@@ -95,6 +116,7 @@ impl Sponsor {
         };
         let outcome = self.backend.reconfigure(change.clone(), context()).await;
         if outcome.is_ok() {
+            self.server.note_join(&change, &application.name, Some(from));
             tracing::info!(target: "quorate", name = application.name, %change, "accepted a new member (--auto-join)");
         }
         // Another sponsor may have made the same change.

@@ -18,7 +18,8 @@ pub mod sealed_file;
 pub(crate) mod tests;
 
 pub use data_key::{DataKey, OVERHEAD_BYTES};
-pub use keeper::{Keeper, has_damaged_copy, read_data_key, unwrap};
+pub(crate) use keeper::SHARED_WITH_BACKUP;
+pub use keeper::{Keeper, Masters, Wrapped, has_damaged_copy, read_data_key, unwrap};
 
 /// The key of files; `None` if they are not encrypted.
 pub type FileKey = Option<std::sync::Arc<DataKey>>;

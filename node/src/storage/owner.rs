@@ -7,7 +7,7 @@
 use crate::storage::durable;
 use crate::storage::error::{Result, failed};
 use quorate_core::{storage::codec, types::MemberId};
-use std::{fs, io, path::Path, time::SystemTime};
+use std::{fs, io, path::Path};
 
 const NAME: &str = "member/owner";
 /// The id with which this directory has last applied to a cluster (`--auto-join`).
@@ -36,11 +36,6 @@ pub fn conflict(root: &Path, member: MemberId) -> Result<Option<String>> {
 /// The file cannot be read or written.
 pub fn record(root: &Path, member: MemberId) -> Result<()> {
     write_id(&root.join(NAME), member)
-}
-
-/// The time at which the directory got its owner. It may be later after a copy or a repair.
-pub(crate) fn since(root: &Path) -> io::Result<SystemTime> {
-    fs::metadata(root.join(NAME))?.modified()
 }
 
 pub(crate) fn record_applicant(root: &Path, member: MemberId) -> Result<()> {

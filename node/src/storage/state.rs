@@ -67,6 +67,8 @@ const LAST_LEVEL: u8 = 6;
 const CHECKED_AT_START_BYTES: u64 = 64 << 20;
 /// An empty file. It exists if the state half has stopped the member; the next start then checks everything.
 const SUSPECT: &str = "suspect";
+/// An empty file. It exists if the state differs from that of a majority.
+const DIVERGED: &str = "diverged";
 /// Maximum size of all journals of fjall. Opening the store replays them, including rows that are already in
 /// tables. This is the minimum that fjall allows.
 const JOURNAL_BYTES: u64 = 64 << 20;

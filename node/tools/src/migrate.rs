@@ -18,6 +18,7 @@
 //! [`attempt`] begins the copy, and [`live_copy`] takes it through all steps.
 
 mod attempt;
+mod changes;
 mod confirmation;
 mod copy;
 mod fence;

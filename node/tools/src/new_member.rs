@@ -1,7 +1,6 @@
 //! Creates the data directory of a new member that starts with existing data. The directory gets its final
 //! name only when it is complete.
 
-use crate::backup::working_copy::DOWNLOAD;
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use quorate_config::identity::Founding;
@@ -121,6 +120,7 @@ pub fn destination(founding: &Founding) -> Destination {
         configuration,
         attributes: [].into(),
         removed: [].into(),
+        forks: Vec::new(),
         bump_revision: 0,
         mark_compacted: false,
     }
@@ -130,7 +130,7 @@ pub fn destination(founding: &Founding) -> Destination {
 /// it when all are complete.
 fn require_absent(path: &Path, flag: &str) -> Result<()> {
     let is_foreign = |file: io::Result<fs::DirEntry>| {
-        file.map(|file| [RESTORING, DOWNLOAD, LOST_AND_FOUND].iter().all(|own| file.file_name() != *own))
+        file.map(|file| [RESTORING, LOST_AND_FOUND].iter().all(|own| file.file_name() != *own))
     };
     match fs::read_dir(path).and_then(|files| files.map(is_foreign).collect::<Result<Vec<_>, _>>()) {
         Ok(found) if found.contains(&true) => {

@@ -12,7 +12,7 @@ pub use quorate_core::cluster::{
     joining::ClusterReply,
 };
 use quorate_core::{
-    cluster::admission::{AdmissionError, REMOVED},
+    cluster::admission::{AdmissionError, Dismissal, REMOVED},
     cluster::auto_join::Application,
     storage::codec,
     types::{ClusterId, MemberId},
@@ -50,13 +50,26 @@ impl Hello {
         out
     }
 
-    /// Checks that the hello is meant for the member that has received it.
+    /// Adds to the verdict of the admission that the hello must be meant for the member that has received it.
     ///
     /// # Errors
-    /// The sender expects a different member at this address.
-    pub fn check_receiver(&self, ours: ClusterId, receiver: MemberId) -> Result<(), PeerRejection> {
-        if self.to == receiver {
-            return Ok(());
+    /// The sender is not admitted, or expects a different member at this address.
+    pub fn check(
+        &self,
+        ours: ClusterId,
+        receiver: MemberId,
+        admitted: Result<(), AdmissionError>,
+    ) -> Result<(), PeerRejection> {
+        // A process must learn that it is no member, even if all members that it knows were replaced.
+        let is_no_member = matches!(
+            admitted,
+            Err(AdmissionError::Removed
+                | AdmissionError::Dismissed(_, Dismissal::LeftBehind(_))
+                | AdmissionError::OtherLineage(..)
+                | AdmissionError::Superseded(..))
+        );
+        if self.to == receiver || is_no_member {
+            return Ok(admitted?);
         }
         let (member, theirs) = (self.from.member, self.from.cluster);
         Err(PeerRejection::Rejected(if theirs == ours {
@@ -115,6 +128,8 @@ pub enum HelloReply {
     Banned(String),
     /// Rejected: the member was removed from the cluster.
     Removed,
+    /// Rejected: the process must stop if its log confirms this evidence.
+    Dismissed(MemberId, Dismissal),
 }
 
 /// The reason why a connection is rejected, with the variants of [`HelloReply`].
@@ -127,12 +142,15 @@ pub enum PeerRejection {
     Banned(String),
     #[error("{REMOVED}")]
     Removed,
+    #[error("{}", .1.explain(*.0))]
+    Dismissed(MemberId, Dismissal),
 }
 
 impl From<AdmissionError> for PeerRejection {
     fn from(rejection: AdmissionError) -> Self {
         match rejection {
-            AdmissionError::Removed | AdmissionError::LeftBehind { .. } => Self::Removed,
+            AdmissionError::Removed => Self::Removed,
+            AdmissionError::Dismissed(member, dismissal) => Self::Dismissed(member, dismissal),
             rejection if rejection.is_final() => Self::Banned(rejection.to_string()),
             rejection => Self::Rejected(rejection.to_string()),
         }
@@ -147,6 +165,7 @@ impl PeerRejection {
             Self::Rejected(reason) => HelloReply::Rejected(reason),
             Self::Banned(reason) => HelloReply::Banned(reason),
             Self::Removed => HelloReply::Removed,
+            Self::Dismissed(member, dismissal) => HelloReply::Dismissed(member, dismissal),
         }
     }
 }
@@ -157,7 +176,7 @@ mod tests {
     use super::*;
     use quorate_core::{
         cluster::admission::{ClusterMember, ClusterMembers},
-        types::{Incarnation, LogId, LogIndex, Term},
+        types::{Incarnation, LineageId, LogId, LogIndex, Term},
     };
 
     fn identity() -> PeerIdentity {
@@ -169,6 +188,10 @@ mod tests {
             process: 0xbbcc,
             fresh: true,
             log_end: LogId { term: Term(2), index: LogIndex(300) },
+            lineage: Some(LineageId(0x7f)),
+            is_imported: false,
+            has_leader: true,
+            token: None,
         }
     }
 
@@ -190,8 +213,8 @@ mod tests {
             channel: Channel::Bulk,
             peer_urls: vec!["http://a:1".into()],
         };
-        insta::assert_snapshot!(hex(&hello.opening()), @"51554f524154450a2b0000003bcb69d00188ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02eebb0301010a687474703a2f2f613a31");
-        insta::assert_snapshot!(hex(&encoded(&HelloReply::Accepted(identity()))), @"1c000000385a44c9010088ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02");
+        insta::assert_snapshot!(hex(&hello.opening()), @"51554f524154450a300000001afd261c0188ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02017f000100eebb0301010a687474703a2f2f613a31");
+        insta::assert_snapshot!(hex(&encoded(&HelloReply::Accepted(identity()))), @"21000000ca92b79d010088ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02017f000100");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Rejected("no".into()))), @"05000000e6f9dba40101026e6f");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Banned("no".into()))), @"05000000df70f9c60102026e6f");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Removed)), @"02000000511c93f10103");
@@ -201,8 +224,9 @@ mod tests {
             is_learner: true,
             has_started: false,
         };
-        let members = ClusterMembers { cluster: ClusterId(7), members: vec![member] };
-        insta::assert_snapshot!(hex(&encoded(&ClusterReply::Members(members))), @"1300000044e5fbe60100070105010a687474703a2f2f613a310100");
+        let members =
+            ClusterMembers { cluster: ClusterId(7), members: vec![member], lineage: Some(LineageId(0x7f)) };
+        insta::assert_snapshot!(hex(&encoded(&ClusterReply::Members(members))), @"15000000a97a14aa0100070105010a687474703a2f2f613a310100017f");
         insta::assert_snapshot!(hex(&encoded(&ClusterReply::Unknown("no".into()))), @"05000000e6f9dba40101026e6f");
     }
 

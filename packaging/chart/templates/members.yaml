@@ -54,6 +54,7 @@ spec:
             - --name=$(POD)
             - --data-dir=/var/lib/quorate/data
             - --auto-join
+            - --initial-cluster-token={{ $domain }}
             - --initial-cluster=$(MEMBERS)
             - --initial-advertise-peer-urls={{ $scheme }}://$(POD).{{ $domain }}:2380
             - --advertise-client-urls={{ $scheme }}://$(POD).{{ $domain }}:2379
@@ -88,6 +89,9 @@ spec:
             {{- end }}
             {{- with .Values.restore.from }}
             - {{ print "--restore-from=" . | quote }}
+            {{- with $.Values.restore.at }}
+            - {{ print "--restore-at=" . | quote }}
+            {{- end }}
             - --restore-bump-revision={{ int64 $.Values.restore.bumpRevision }}
             {{- else }}
             - --initial-cluster-state={{ .Values.initialClusterState }}

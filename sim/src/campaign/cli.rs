@@ -21,6 +21,9 @@ pub struct Arguments {
     /// Run the seeds from FROM to TO, TO not included
     #[arg(long, group = "what", value_parser = range, value_name = "FROM..TO")]
     pub seeds: Option<Range<u64>>,
+    /// Run only the short second part of these seeds: a site with several clusters, old disks and backups
+    #[arg(long, group = "what", value_parser = range, value_name = "FROM..TO")]
+    pub sites: Option<Range<u64>>,
     /// Run a schedule that was saved with --save or written by hand
     #[arg(long, group = "what", value_name = "FILE")]
     pub replay: Option<PathBuf>,

@@ -95,6 +95,12 @@ checkers! {
         "A member responds to its peers, and commits and sends only as their messages and its limits allow.";
     Requests: "A request got its response too early, too late, or without a reason",
         "A response follows the publication of its state and meets its deadline. Each error is true.";
+    Lineage: "A member serves the data of another cluster",
+        "Clusters stay apart, even with equal flags and recycled addresses.";
+    LastCopy: "An automatic step has given up an acknowledged write",
+        "No join, repair, restore or pruning drops a write that the continuing cluster lacks.";
+    WentBack: "A cluster went back in time, and continues in silence",
+        "A cluster accepts no writes once another cluster or its backup proves that newer data exists.";
     Cleanup: "An idle member has not cleaned up",
         "Queues and counters return to zero, caches keep their limits, and each queue key has a client.";
 }

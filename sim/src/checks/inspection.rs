@@ -26,7 +26,7 @@ type View = machine::View<MemoryStore>;
 type Checked<T = ()> = Result<T, Failure>;
 
 /// A difference, or the error of a read.
-struct Failure(String);
+pub(crate) struct Failure(pub String);
 
 impl<E: Debug> From<E> for Failure {
     fn from(error: E) -> Self {
@@ -149,29 +149,36 @@ impl FileBytes for Backup {
     }
 }
 
-fn restore(view: &View) -> Checked {
+/// Saves a state as a snapshot file, and imports that file.
+pub(crate) fn through_snapshot(view: &View, to: &Destination) -> Checked<MemoryStore> {
     let mut walk = BackupWalk::begin(view, Versions::of_release("3.7").expect("a known release"));
     let database = Database::open(Backup(pages(|_| {
         let piece = walk.advance(view, BACKUP_PIECE_BYTES)?;
         let next = (!piece.is_empty()).then_some(());
         Ok((piece, next))
     })?))?;
-    let to = Destination {
-        applied: view.applied(),
-        configuration: view.configuration().clone(),
-        attributes: view.attributes().clone(),
-        removed: view.removed().clone(),
-        bump_revision: 0,
-        mark_compacted: false,
-    };
     let (state, mut store) = (EtcdState::read(&database)?, MemoryStore::default());
     let mut write = |batch: WriteBatch| {
         store.write(&batch);
         Ok::<(), String>(())
     };
-    let mut importer = Importer::begin(&state, &to, database.newest_revision()?);
+    let mut importer = Importer::begin(&state, to, database.newest_revision()?);
     importer.take_all(&database, &mut write)?;
-    importer.finish(&state, &to, &mut write)?;
+    importer.finish(&state, to, &mut write)?;
+    Ok(store)
+}
+
+fn restore(view: &View) -> Checked {
+    let to = Destination {
+        applied: view.applied(),
+        configuration: view.configuration().clone(),
+        attributes: view.attributes().clone(),
+        removed: view.removed().clone(),
+        forks: Vec::new(),
+        bump_revision: 0,
+        mark_compacted: false,
+    };
+    let store = through_snapshot(view, &to)?;
     verify(&store, &mut |_| {})?;
     let (member, incarnation, limits) = (MemberId(1), Incarnation(1), MachineLimits::default());
     let restored = Machine::open(MachineSettings { member, incarnation, limits }, store)?.view();

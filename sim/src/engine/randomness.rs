@@ -3,6 +3,7 @@
 //! everything else.
 
 use crate::engine::clock::Nanos;
+use quorate_core::{cluster::lineage::NewLineage, types::LineageId};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 
@@ -28,6 +29,7 @@ pub enum Purpose {
     LostQuorum = 16,
     LostStates = 17,
     Scenario = 18,
+    Site = 19,
 }
 
 /// A moment lasts 2 to this power of nanoseconds, about a millisecond.
@@ -107,6 +109,10 @@ impl Rng {
         let unit = self.below(1 << 20);
         let cubed = (u128::from(unit) * u128::from(unit) * u128::from(unit)) >> 40;
         low + (((u128::from(high - low)) * cubed) >> 20) as u64
+    }
+
+    pub fn lineage(&mut self) -> NewLineage {
+        NewLineage { id: LineageId(self.stream().next_u64()), ..NewLineage::default() }
     }
 
     pub fn stream(&mut self) -> &mut ChaCha8Rng {

@@ -7,6 +7,7 @@ use crate::engine::simulation::{Outcomes, Simulation};
 use crate::engine::tasks::block_on;
 use crate::engine::trace::SharedTraceLog;
 use crate::faults::schedule::Schedule;
+use crate::site;
 use std::{cell::RefCell, panic, sync::Once, thread};
 
 thread_local! {
@@ -45,7 +46,10 @@ pub fn run(schedule: &Schedule, ignored: Option<Checker>, log: Option<SharedTrac
                 Box::pin(Simulation::new(schedule, ignored, log.clone()).run()).await
             });
             // The second world begins before the end of the first, so it needs a new clock.
-            check_recorded(block_on(seed, first.recover(remains, ignored, log)), ignored)
+            let mut outcomes = check_recorded(block_on(seed, first.recover(remains, ignored, log)), ignored);
+            outcomes.violation =
+                outcomes.violation.or_else(|| site::run(seed).filter(|found| Some(found.checker) != ignored));
+            outcomes
         }));
         result.map_err(|_| PANIC.with(|place| place.borrow_mut().take()).unwrap_or_else(|| "panic".into()))
     });

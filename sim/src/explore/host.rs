@@ -191,7 +191,11 @@ impl Host {
         let applied = self.configuration_at(through);
         let removed: Vec<_> = ids().filter(|member| !applied.contains(*member)).collect();
         if !removed.is_empty() {
-            let history = MemberHistory { started: ids().collect(), removed: removed.into_iter().collect() };
+            let history = MemberHistory {
+                started: ids().collect(),
+                removed: removed.into_iter().collect(),
+                lineage: None,
+            };
             self.input(ConsensusInput::Members(history), output);
         }
         self.input(ConsensusInput::Applied(through), output);
@@ -221,7 +225,9 @@ impl Host {
                 ConsensusEffect::RoleChanged { term, role: Role::Leader, .. } => {
                     self.history.led.push((term, self.log()));
                 }
-                ConsensusEffect::InvalidMessage { .. } => output.invalid = Some(effect.to_string()),
+                ConsensusEffect::InvalidMessage { .. } | ConsensusEffect::LostEntries(_) => {
+                    output.invalid = Some(effect.to_string())
+                }
                 ConsensusEffect::Wal(WalWork::Prepare { .. })
                 | ConsensusEffect::RoleChanged { .. }
                 | ConsensusEffect::Reject(..) => {}

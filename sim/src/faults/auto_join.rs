@@ -212,11 +212,12 @@ impl Arrivals {
             member: id,
             name: format!("m{id}"),
             peer_urls: peer_urls(id, 0),
-            token: String::new(),
+            ..Application::default()
         };
         let mut roster = world.roster(holder);
         for known in roster.members.iter_mut().filter(|known| own.replaces && index_of(known.id) == own.site)
         {
+            known.name.clone_from(&application.name);
             known.peer_urls.clone_from(&application.peer_urls);
         }
         match sponsor(&application, (self.seats[own.seat] == member).then_some(id), world.cluster, &roster) {

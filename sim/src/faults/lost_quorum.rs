@@ -37,6 +37,7 @@ use crate::recording::text::{Text, about};
 use crate::recording::words::names;
 use quorate_checker::history::{OpId, Record};
 use quorate_core::cluster::feature_level::FeatureLevel;
+use quorate_core::cluster::lineage::of_data;
 use quorate_core::cluster::start::{LogFound, StateFound, newest_members, newest_urls};
 use quorate_core::cluster::survivors::{
     AloneError, ChoiceError, Objection, Survivor, choose, continue_alone, is_usable, needs_state,
@@ -322,7 +323,6 @@ impl Remains {
         if host.disk.full {
             world.fault_counters.reached(Situation::SurvivorWithFullDisk);
         }
-        (host.disk.full, host.disk.failing_sync) = (false, false);
         if !host.disk_rng.permille(POWER_LOSS_PERMILLE) {
             return host.disk.kill(host.disk_rng.stream());
         }
@@ -359,6 +359,7 @@ impl Remains {
         };
         let survivor = Survivor {
             cluster: log.identity.cluster,
+            lineage: of_data(&log, None),
             member: log.identity.member,
             log_end: log.planner.end(),
             committed: log.commit,
@@ -377,7 +378,7 @@ impl Remains {
         let mut gives_address = logged.is_some_and(|logged| *logged != address);
         loop {
             let Found { log, state, .. } = &mut found;
-            match continue_alone(log, state, gives_address.then(|| address.clone()), BUMP) {
+            match continue_alone(log, state, gives_address.then(|| address.clone()), BUMP, rng.lineage()) {
                 Ok(true) => {}
                 Ok(false) => return Some(found),
                 Err(AloneError::NoPeerUrls) if !gives_address => {

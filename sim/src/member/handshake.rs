@@ -59,8 +59,8 @@ impl World {
     pub fn on_hello(&mut self, member: usize, from: usize, bytes: &[u8]) {
         let hello: Hello = self.wire.read(MAGIC, bytes, self.now);
         let own = self.members.process(member).connections.identity.clone();
-        let admit = |()| self.check_peer(member, &hello.from, &hello.peer_urls).map_err(PeerRejection::from);
-        let admitted = hello.check_receiver(own.cluster, own.member).and_then(admit);
+        let admitted =
+            hello.check(own.cluster, own.member, self.check_peer(member, &hello.from, &hello.peer_urls));
         if let Err(rejection) = admitted {
             return self.greet(member, from, Greeting::Reply, &encoded(PROTOCOL, &rejection.into_reply()));
         }
@@ -128,11 +128,12 @@ impl World {
         self.log(|| about!([member], "{member} is refused: {reply:?}"));
         let host = &self.members[member];
         match reply {
-            HelloReply::Removed => {
+            HelloReply::Removed => self.send_to_log_half(member, LogInput::Removed),
+            HelloReply::Dismissed(_, dismissal) => {
                 if host.left_behind && host.state_lost {
                     self.fault_counters.reached(Situation::LeftBehindWithoutState);
                 }
-                self.send_to_log_half(member, LogInput::Removed);
+                self.send_to_log_half(member, LogInput::Dismissed(dismissal));
             }
             // A late hello can get a ban for a process that is no longer fresh, and must ignore it.
             HelloReply::Banned(reason)
@@ -169,7 +170,10 @@ impl World {
             return self.plan(member, REMOVAL_CHECK_PAUSE, Job::Publish);
         }
         let attributes = MemberAttributes { member: id, name: format!("m{id}"), client_urls: Vec::new() };
-        let command = Command::Publish(attributes);
+        let (lineage, command) = (process.view.lineage().clone(), Command::Publish(attributes));
+        if let Some(draw) = lineage.draw(self.members[member].rng.lineage()) {
+            self.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &draw)));
+        }
         self.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
         self.plan(member, NAME_PAUSE, Job::Publish);
     }

@@ -318,6 +318,9 @@ impl Simulation {
             MemberEvent::QuotaExceeded { .. } if self.maintenance.has_begun => {}
             MemberEvent::QuotaExceeded { .. } => self.frontend().on_quota_exceeded(),
             MemberEvent::Removed => control!(self).on_removed(member),
+            MemberEvent::Outdated(dismissal) => {
+                self.on_fatal(member, &dismissal.explain(self.world.members[member].id))
+            }
             MemberEvent::Opened => {
                 self.world.plan(member, 0, Job::Dial);
                 self.world.on_publish_name(member);
@@ -343,6 +346,9 @@ impl Simulation {
             self.world.fault_counters.mattered(FaultClass::Wipe);
             control!(self).kill(member, None);
             return self.world.lose(member, reason);
+        }
+        if self.world.members[member].left_behind && reason.contains("was left behind") {
+            return control!(self).on_removed(member);
         }
         let mut down = self.world.members.process(member).down;
         if self.world.fault_counters.note_failed_read(reason).is_some()
@@ -383,7 +389,9 @@ impl Simulation {
             self.digests.on_published(&mut self.world.view(), published);
             self.rebuilds.on_publish(&mut self.world.view(), member, &view);
         }
-        self.world.members.process_mut(member).view = Arc::clone(&view);
+        let process = self.world.members.process_mut(member);
+        process.connections.identity.lineage = process.connections.announced.lineage.or(view.lineage().id);
+        process.view = Arc::clone(&view);
         self.frontend().step_hub(member, HubInput::<MemoryStore>::Published(view));
         self.repairs.on_published(&mut self.world, member, applied.index);
         self.retention.check(&mut self.world.view(), self.leases.promoted);

@@ -16,6 +16,7 @@ use crate::member::members::{CLUSTER, founders};
 use crate::recording::text::about;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::cluster::joining::Place;
+use quorate_core::cluster::lineage;
 use quorate_core::cluster::start::{self, LogFound, Start, StartError, StateFound};
 use quorate_core::consensus::{Configuration, Settings};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, stored_applied};
@@ -77,8 +78,6 @@ impl Simulation {
         if self.world.members[member].faults.full > 0 {
             return self.world.restart_after(member, 300 * MILLISECOND);
         }
-        // The previous process may have crashed while its disk was full.
-        self.world.members[member].disk.full = false;
         let host = &self.world.members[member];
         let mut rng =
             Rng::new(self.world.schedule.seed, Purpose::Start, (member as u64) << 32 ^ host.incarnation);
@@ -145,10 +144,12 @@ impl Simulation {
             }
             return self.world.begin_joining(member, log.ok().map(|log| log.identity));
         }
-        let recovered = log.unwrap_or_else(|_| self.world.begin_log(member, place.as_ref()));
+        let joined = place.as_ref().and_then(|place| place.lineage);
+        let mut recovered = log.unwrap_or_else(|_| self.world.begin_log(member, place.as_ref()));
         let configuration = self.world.known_members(member, &recovered, place, has_changed_flags);
         let machine = machine.map_or_else(|| self.world.open_machine(member, &recovered), Ok);
         let mut machine = machine.expect("an empty store");
+        recovered.learn_lineage(lineage::of_data(&recovered, machine.view().lineage().id).or(joined));
         if decision == Start::AwaitState {
             machine.mark_diverged();
         }

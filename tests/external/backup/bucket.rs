@@ -105,7 +105,7 @@ async fn a_cluster_survives_the_loss_of_all_disks() -> Result<()> {
     let status =
         format!("snapshot status {URL} -w json --encryption-key-file={}", cluster.path("master-keys"));
     let spans = s3.quorate("reader", &status)?.wait_success().await?;
-    ensure!(spans.contains("lastRevision"), "{spans}");
+    ensure!(spans.matches("lastRevision").count() == 1, "{spans}");
 
     s3.process.pause()?;
     set(&cluster, "k", "without the bucket").await?;
@@ -126,9 +126,6 @@ async fn a_cluster_survives_the_loss_of_all_disks() -> Result<()> {
     load.progress(2).await?;
     // Just too long for a new leader that has saved nothing.
     tokio::time::sleep(deadline(LOSS_MAX).saturating_sub(began.elapsed() - leader_lost)).await;
-    for (_, member) in cluster.running() {
-        assert!(!member.log_text()?.contains("downloading the whole snapshot"));
-    }
     let all_lost = began.elapsed();
     wipe(&mut cluster)?;
     drop(load);
@@ -211,7 +208,7 @@ async fn a_backup_over_https_outlasts_the_faults_of_its_bucket() -> Result<()> {
 }
 
 #[tokio::test]
-async fn unchanged_keys_identify_a_cluster_after_a_compaction() -> Result<()> {
+async fn the_lineage_identifies_a_cluster_after_a_compaction() -> Result<()> {
     let mut cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
     let s3 = S3::start(&cluster).await?;
     let backup = format!("backup --once --endpoints {} --to {URL}", cluster.address);
@@ -235,7 +232,13 @@ async fn bad_input_gets_an_error_and_changes_no_backup() -> Result<()> {
     let backup = |of: &Cluster, url: &str| format!("backup --once --endpoints {} --to {url}", of.address);
     cluster.set("k", "v").await?;
     s3.quorate("writer", &backup(&cluster, URL))?.wait_success().await?;
-    let head = s3.curl("/one/head", &[])?;
+    let list = || {
+        let listed = s3.curl("?prefix=one", &[])?;
+        let objects =
+            listed.split(['<', '>']).filter(|word| word.starts_with("one/") && !word.ends_with('/'));
+        anyhow::Ok(Vec::from_iter(objects.map(str::to_owned)))
+    };
+    let objects = list()?;
     for (user, command, error) in [
         ("writer", backup(&cluster, "s3://missing/one"), "NoSuchBucket; create the bucket"),
         ("writer", backup(&cluster, "ftp://backups"), "expected s3://BUCKET/PREFIX"),
@@ -245,24 +248,17 @@ async fn bad_input_gets_an_error_and_changes_no_backup() -> Result<()> {
         ("reader", "snapshot restore s3://backups/two".to_owned(), "has no backup"),
     ] {
         s3.quorate(user, &command)?.wait_failure(&[error]).await?;
-        assert_eq!(s3.curl("/one/head", &[])?, head);
+        assert_eq!(list()?, objects);
     }
     let restore = |to: &str| s3.quorate("reader", &format!("snapshot restore {URL} --data-dir {to}"));
     assert_contains(&restore("whole")?.wait_success().await?, &["restored revision 2"]);
 
-    let listed = s3.curl("?prefix=one", &[])?;
-    for key in listed.split(['<', '>']).filter(|word| word.starts_with("one/pieces/")) {
+    for key in &objects {
         s3.curl(&format!("/{key}"), &["-XPUT", "-d", "half"])?;
     }
-    restore("cut")?.wait_failure(&["one/pieces/", "is missing or damaged"]).await?;
-    s3.quorate("writer", &backup(&cluster, URL))?
-        .wait_failure(&["cannot be compared", "--cluster-id"])
-        .await?;
-    let id = cluster.status().await?.header.unwrap_or_default().cluster_id;
-    s3.quorate("writer", &format!("{} --retention=0 --cluster-id={id:x}", backup(&cluster, URL)))?
-        .wait_success()
-        .await?;
+    restore("cut")?.wait_failure(&["/snapshot-", "is missing or damaged"]).await?;
+    s3.quorate("writer", &format!("{} --retention=0", backup(&cluster, URL)))?.wait_success().await?;
     restore("cut")?.wait_success().await?;
-    assert!(!s3.curl("?prefix=one", &[])?.contains("one/pieces/1-"), "the retention deletes old objects");
+    assert!(list()?.iter().all(|key| !objects.contains(key)), "the retention deletes old objects");
     Ok(())
 }

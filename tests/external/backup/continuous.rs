@@ -2,14 +2,13 @@
 //! nor root are in `slow`.
 
 use harness::{
-    backup::{Backup, NO_VERIFICATION},
+    backup::{Backup, NO_VERIFICATION, wipe},
     content,
     message::OPEN,
     namespace::Namespace,
     prelude::*,
     random::Random,
 };
-use std::fs::File;
 
 #[tokio::test]
 async fn any_revision_of_etcd_is_restored_though_the_backup_was_killed() -> Result<()> {
@@ -49,9 +48,8 @@ async fn any_revision_is_restored(server: Server) -> Result<()> {
         backup.wait_saved(write().await?).await?;
         write().await?;
         backup.process.kill()?;
-        // Cuts the newest file in its last record, like a crash during a write.
-        let changes = File::options().write(true).open(backup.newest_changes()?)?;
-        changes.set_len(changes.metadata()?.len().saturating_sub(5))?;
+        // Like a crash before the last write.
+        std::fs::remove_file(backup.objects("changes")?.pop().context("no changes")?)?;
         write().await?;
         backup.start(&cluster, &[NO_VERIFICATION])?;
     }
@@ -140,4 +138,93 @@ async fn a_backup_continues_after_its_disk_was_full() -> Result<()> {
     disk.resize(&folder, 64)?;
     assert_eq!(backup.wait_saved(cluster.revision().await?).await?.len(), 1, "the history has gaps");
     Ok(())
+}
+
+#[tokio::test]
+async fn an_etcd_without_keys_is_verified() -> Result<()> {
+    let cluster = Cluster::start(Server::Etcd, 1, &[]).await?;
+    cluster.compact_physically(cluster.set("k", "v").await?).await?;
+    cluster.delete(message::delete("k", "")).await?;
+    programs::run_quorate(&[
+        "--endpoints",
+        &cluster.address,
+        "backup",
+        "--once",
+        "--to",
+        &cluster.path("backup"),
+    ])
+    .map(drop)
+}
+
+#[tokio::test]
+async fn an_etcd_that_started_empty_is_refused_until_it_is_accepted() -> Result<()> {
+    for (is_watching, has_keys) in [(true, true), (false, true), (false, false)] {
+        let mut cluster = Cluster::start(Server::Etcd, 1, &[]).await?;
+        let mut backup = Backup::new(cluster.path("backup"));
+        backup.start(&cluster, &[NO_VERIFICATION])?;
+        backup.wait_saved(cluster.set("real", "v").await?).await?;
+        if !is_watching {
+            backup.process.kill()?;
+        }
+        wipe(&mut cluster)?;
+        cluster.start_all().await?;
+        if is_watching {
+            backup.wait_refused("has started empty").await?;
+            backup.process.kill()?;
+        }
+        let client = cluster.reconnected();
+        for value in ["2", "3", "4"] {
+            client.compact(client.set("mistaken", value).await?).await?;
+        }
+        if !has_keys {
+            client.delete(message::delete("mistaken", "")).await?;
+        }
+        backup.start(&cluster, &[NO_VERIFICATION])?;
+        let accept = backup.wait_refused("has started empty").await?;
+        backup.process.kill()?;
+        backup.start(&cluster, &[NO_VERIFICATION, "--retention=0", &accept])?;
+        assert_eq!(backup.wait_saved(client.revision().await?).await?.len(), 2);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_lease_that_is_granted_again_has_its_new_ttl() -> Result<()> {
+    for server in [Server::Etcd, Server::Quorate] {
+        let cluster = Cluster::start(server, 1, &[]).await?;
+        let mut backup = Backup::new(cluster.path("backup"));
+        cluster.grant(7, 9_000).await?;
+        backup.start(&cluster, &[NO_VERIFICATION])?;
+        backup.wait_current().await?;
+        cluster.revoke(7).await?;
+        cluster.grant(7, 300).await?;
+        backup.wait_current().await?;
+        assert_eq!(backup.restore(&cluster, "1").await?.client.time_to_live(7).await?.granted_ttl, 300);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_snapshot_of_many_parts_is_saved_and_verified() -> Result<()> {
+    for server in [Server::Etcd, Server::Quorate] {
+        let cluster = Cluster::start(server, 1, &[]).await?;
+        for number in 0..24 {
+            cluster.set(&number.to_string(), &"x".repeat(1 << 20)).await?;
+        }
+        let mut backup = Backup::new(cluster.path("backup"));
+        backup.start(&cluster, &["--once"])?;
+        backup.process.wait_success().await?;
+        std::fs::remove_file(&backup.objects("part")?[4])?;
+        assert!(backup.status().is_err());
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_backup_needs_no_local_space_for_its_data() -> Result<()> {
+    let cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+    cluster.set("k", &"x".repeat(1 << 20)).await?;
+    let mut backup = Backup::new(cluster.path("backup"));
+    backup.start(&cluster, &[NO_VERIFICATION, "--work-dir=/dev/null/unusable"])?;
+    backup.wait_current().await
 }

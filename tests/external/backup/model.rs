@@ -86,7 +86,6 @@ impl Life {
     async fn change(&mut self) -> Result<()> {
         self.set_alarm(false).await?;
         let (client, Self { random, model, cluster, .. }) = (root(&self.cluster).await, &mut *self);
-        let mut revoked = BTreeSet::new();
         for _ in 0..=random.below(12) {
             let (key, value) = (format!("k{}", random.below(NAMES)), random.below(1_000).to_string());
             let (lease, url) =
@@ -101,10 +100,7 @@ impl Life {
                 3 | 4 if model.ttls.remove(&lease).is_some() => {
                     client.revoke(lease).await?;
                     model.keys.retain(|_, (_, attached)| *attached != lease);
-                    revoked.insert(lease);
                 }
-                // A known limit: the backup misses the new TTL of an ID that is used again within a second.
-                3 | 4 if revoked.contains(&lease) => {}
                 3 | 4 => drop(
                     model.ttls.insert(lease, client.grant(lease, 3_600 + value.parse::<i64>()?).await?.ttl),
                 ),
@@ -226,7 +222,10 @@ async fn every_copy_and_restored_moment_is_equal_to_the_model() -> Result<()> {
     fs::write(cluster.path("keys"), MASTER_KEY_LINE)?;
     let key_flag = (seed % 2 == 1).then(|| format!("--encryption-key-file={}", cluster.path("keys")));
     let backup = Backup { key_flag, ..Backup::new(cluster.path("backup")) };
-    let model = Model { users: ["root".into()].into(), ..Model::default() };
+    // The backup refuses an etcd that has lost all saved keys during a gap.
+    cluster.set("lasting", "v").await?;
+    let keys = BTreeMap::from([("lasting".to_owned(), ("v".to_owned(), 0))]);
+    let model = Model { keys, users: ["root".into()].into(), ..Model::default() };
     let mut life = Life { random: Random::new(seed, 0), model, cluster, backup, moments: Vec::new() };
     life.start_backup().await?;
     for round in 0..rounds {

@@ -259,7 +259,7 @@ impl Trial {
     /// Waits until a victim has led and returned all keys, or has reported why it cannot.
     async fn examine(&mut self, victim: usize, was_running: bool) -> Result<(Outcome, String)> {
         let start = Instant::now();
-        let has_led = eventually("the damaged member leads or reports an error", async || {
+        eventually("the damaged member leads or reports an error", async || {
             if start.elapsed() > WITHOUT_HOLDER {
                 self.spawn(&self.holders.clone())?;
             }
@@ -267,18 +267,20 @@ impl Trial {
             if self.history.read_as_leader(&self.cluster, victim).await {
                 assert_eq!(member.id().await?, self.ids[victim], "{} leads as another member", member.name);
                 timeout(start.elapsed().max(WITHOUT_HOLDER), self.history.progress(WRITES)).await??;
-                return Ok(Some(true));
+                return Ok(true);
             }
-            Ok((member.has_ended()? || member.log_text()?.contains(OLD_COPY)).then_some(false))
+            member.has_ended()
         })
         .await?;
         let member = &mut self.cluster.members[victim];
+        if member.has_ended()? && member.log_text()?.contains(OLD_COPY) {
+            return Ok((Outcome::Rejected, OLD_COPY.into()));
+        }
         if member.has_ended()? {
             return judge_exit(member, was_running).await;
         }
         let log = member.log_text()?;
         Ok(match REPAIRS.iter().find(|repair| log.contains(*repair)) {
-            _ if !has_led => (Outcome::Rejected, OLD_COPY.into()),
             Some(repair) => (Outcome::Repaired, format!("logs {repair:?} and leads")),
             None => (Outcome::Harmless, "leads".into()),
         })

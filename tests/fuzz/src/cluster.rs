@@ -176,6 +176,7 @@ pub fn snapshot(data: &[u8]) {
         configuration: Configuration { voters: [MemberId(1)].into(), ..Configuration::default() },
         attributes: [].into(),
         removed: [].into(),
+        forks: Vec::new(),
         bump_revision: 0,
         mark_compacted: false,
     };

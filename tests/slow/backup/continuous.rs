@@ -59,12 +59,10 @@ async fn another_cluster_is_followed_only_on_request() -> Result<()> {
     let other = Cluster::start(Server::Quorate, 1, &[]).await?;
     write(&other, &["1", "x", "y"]).await?;
     backup.start(&other, &[])?;
-    let refusal = backup.process.wait_logged(&["cluster ID mismatch", "add --cluster-id "]).await?;
-    let id =
-        refusal.split("--cluster-id ").nth(1).and_then(|rest| rest.split(';').next()).context("no ID")?;
+    let accept = backup.wait_refused("is the backup of another cluster").await?;
     assert_eq!(backup.wait_saved(3).await?.len(), 1);
     backup.process.kill()?;
-    backup.start(&other, &["--cluster-id", id])?;
+    backup.start(&other, &[&accept])?;
     assert_eq!(backup.wait_saved(4).await?.len(), 2);
     let restored = backup.restore(&cluster, &choices(&backup, &cluster, "3").await[0]).await?;
     assert_eq!((restored.client.revision().await?, restored.client.value("a").await?), (3, "x".into()));
@@ -86,20 +84,24 @@ async fn a_backup_without_changes_notices_other_data() -> Result<()> {
     let first = cluster.path("m1");
     cluster.members[0].set("--data-dir", &first);
     cluster.members[0].restart().await?;
-    backup.wait_saved(3).await?;
-    assert_eq!(backup.restore(&cluster, "3").await?.client.value("a").await?, "new");
+    backup.wait_refused("is the backup of another cluster").await?;
+    assert_eq!(backup.wait_saved(2).await?.len(), 1);
+    assert_eq!(backup.restore(&cluster, "2").await?.client.value("a").await?, "old");
     Ok(())
 }
 
 #[tokio::test]
 async fn damage_in_the_newest_changes_is_reported() -> Result<()> {
     let (cluster, mut backup) = start().await?;
-    write(&cluster, &["first", "second", "third"]).await?;
+    backup.wait_saved(cluster.set("a", "first").await?).await?;
+    write(&cluster, &["second", "third"]).await?;
     backup.wait_saved(4).await?;
     backup.process.kill()?;
-    let changes = backup.newest_changes()?;
-    let second = std::fs::read(&changes)?.windows(6).position(|window| window == b"second");
-    files::flip(&changes, second.context("the put was not saved")? as u64, 0)?;
+    for changes in backup.objects("changes")? {
+        if let Some(at) = std::fs::read(&changes)?.windows(6).position(|window| window == b"second") {
+            files::flip(&changes, at as u64, 0)?;
+        }
+    }
     let newest = restore(&programs::quorate()?, &backup.directory, &cluster.new_member("newest")?);
     assert_contains(&newest.expect_err("the backup is damaged").to_string(), &["use --at 2"]);
     assert!(backup.status().is_err());
@@ -175,7 +177,7 @@ async fn each_saved_v2_tree_of_a_revision_has_a_restore_point() -> Result<()> {
             &[expected],
         );
     }
-    let samples = files::list(backup.directory.as_ref())?.pop().context("no samples")?;
+    let samples = backup.objects("samples")?.pop().context("no samples")?;
     files::flip(&samples, samples.metadata()?.len() / 2, 0)?;
     let newest = restore(&programs::quorate()?, &backup.directory, &cluster.new_member("newest")?);
     assert_contains(&newest.expect_err("the samples are damaged").to_string(), &["use --at 2@"]);
@@ -252,5 +254,19 @@ async fn a_gap_does_not_shorten_the_time_that_was_saved() -> Result<()> {
     cluster.compact(5).await?;
     backup.start(&cluster, &[NO_VERIFICATION])?;
     assert_eq!(backup.wait_saved(5).await?[0], before[0]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn new_users_are_restored_without_a_new_snapshot() -> Result<()> {
+    let (cluster, mut backup) = start().await?;
+    users::add(&cluster, "late", &[]).await?;
+    backup.wait_current().await?;
+    backup.process.kill()?;
+    backup.objects("snapshot")?[1..].iter().try_for_each(std::fs::remove_file)?;
+    let mut restored = cluster.new_member("restored")?;
+    restored.set("--restore-from", &backup.directory);
+    restored.start().await?;
+    assert_eq!(restored.client.auth().user_list(AuthUserListRequest {}).await?.into_inner().users, ["late"]);
     Ok(())
 }

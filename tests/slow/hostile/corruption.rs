@@ -109,7 +109,10 @@ async fn corrupt_value(fixture: &Fixture) -> Result<()> {
 async fn a_flipped_bit_in_a_cached_value_of_one_member_is_detected_and_repaired() -> Result<()> {
     let fixture = Fixture::start(MEMBERS.len(), &[COMPARE]).await?;
     corrupt_value(&fixture).await?;
-    check_repaired(&fixture, DIFFERS).await
+    check_repaired(&fixture, DIFFERS).await?;
+    let aside = fixture.members[CORRUPT].data_dir.join("member/diverged-first");
+    eventually("the diverged state is kept", async || Ok(fixture.set("k", "v").await? > 0 && aside.exists()))
+        .await
 }
 
 /// Removes a member, then adds a new one. Returns its index once it has accepted a write.

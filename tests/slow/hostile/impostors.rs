@@ -94,10 +94,9 @@ async fn a_clone_of_a_running_member_is_rejected() -> Result<()> {
     for option in ["--listen-client-urls", "--listen-peer-urls"] {
         clone.set(option, &format!("http://{}", free_address()?));
     }
-    clone.spawn()?;
-    clone.wait_logged(&["rejected by the peer: another process is already connected as member"]).await?;
-    fixture.check_unharmed(ALL).await?;
-    clone.kill()?;
+    // The copy is a clone at first, and an old copy once the member has confirmed its log.
+    clone.start_failing(&["copy of", "`quorate member add`"]).await?;
+    fixture.restart_unharmed(2).await?;
     fixture.check_unharmed(ALL).await
 }
 
@@ -113,10 +112,14 @@ async fn a_member_with_an_old_copy_of_its_data_is_rejected_at_every_start() -> R
         if let Some(restarted) = restarted {
             fixture.restart_unharmed(restarted).await?;
         }
-        old.spawn()?;
-        old.wait_logged(&["runs on an old copy of its data directory", "`quorate member remove"]).await?;
+        old.start_failing(&["runs on an old copy of its data directory", "`quorate member remove"]).await?;
+        // The directory remembers the verdict. Without that, the next start depends on the others again.
+        old.start_failing(&["If this is now the newest data"]).await?;
+        std::fs::remove_file(format!(
+            "{}/member/outdated",
+            old.option("--data-dir").context("no directory")?
+        ))?;
         fixture.check_unharmed(&[0, 1]).await?;
-        old.kill()?;
     }
     restore_third(&mut fixture).await
 }

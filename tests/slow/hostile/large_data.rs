@@ -71,7 +71,9 @@ async fn a_flipped_bit_in_any_file_is_reported_or_harmless() -> Result<()> {
             files::flip(&path, offset, 4)?;
             let mut outcome = serves_or_exits(&mut fixture).await;
             // Large files of values are checked after the start, so the member may exit during a read, but only once.
-            if outcome.as_ref().is_err_and(anyhow::Error::is::<Status>) {
+            if sized(false, kind.ends_with("/tables/"))
+                && outcome.as_ref().is_err_and(anyhow::Error::is::<Status>)
+            {
                 let exit = fixture.member().wait_failure(&["this member stops", "is damaged"]).await;
                 exit.with_context(|| format!("{kind} at {offset}: {outcome:?}"))?;
                 outcome = serves_or_exits(&mut fixture).await;

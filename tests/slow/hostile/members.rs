@@ -99,8 +99,9 @@ async fn a_joined_member_without_its_data_is_rejected() -> Result<()> {
 #[tokio::test]
 async fn a_single_survivor_can_continue_alone_and_accept_new_members() -> Result<()> {
     let mut fixture = Fixture::start(3, &[]).await?;
-    // This read waits until the member has applied all acknowledged writes.
-    fixture.check_kept(0).await?;
+    // After these writes, the survivor has a newer log than the killed member.
+    fixture.members[1].kill()?;
+    fixture.check_unharmed(&[0, 2]).await?;
     fixture.kill_all()?;
     fixture.member().environment.push(("ETCD_FORCE_NEW_CLUSTER".into(), "true".into()));
     fixture.start_unharmed(0).await?;

@@ -1,10 +1,10 @@
 //! The cost of watches for writers: one watch far behind that catches up from disk, many that are never read,
 //! and many idle ones.
 
-use super::{assert_own_events, watch_keys, write};
+use super::{assert_own_events, put, watch_keys, write};
 use futures::{StreamExt as _, future::try_join_all, stream};
 use harness::{
-    load::Writer,
+    load::{Until, Writer},
     prelude::*,
     wait::assert_within,
     watcher::{Sequence, Watcher},
@@ -25,15 +25,11 @@ const GROWTH_MIB_MAX: u64 = 256;
 
 #[tokio::test]
 async fn stalled_late_and_idle_watches_do_not_stop_other_clients() -> Result<()> {
-    const FILL_STEP: i64 = 50_000;
     let (behind, rounds, pause) = sized((50_000, 1, Duration::from_millis(50)), (500_000, 5, Duration::ZERO));
     let cluster = Cluster::start(Server::tested(), 3, &["--quota-backend-bytes=8589934592"]).await?;
-    let filler = write(Writer::new(&cluster.addresses()), Pace::Clients(4 * WRITERS, Duration::ZERO));
-    // One wait for all writes would demand a speed.
-    for _ in 0..behind / FILL_STEP {
-        filler.progress(FILL_STEP as u64).await?;
-    }
-    filler.stop().await?;
+    let filler = Writer::new(&cluster.addresses());
+    let fill = async |_, number| filler.put_retrying(&put(number), number, PATIENCE).await;
+    load::run(4 * WRITERS, Until::Operations(behind as usize), fill).await?;
     let writers = write(Writer::new(&cluster.addresses()), Pace::Clients(WRITERS, pause));
     let leader = &cluster.members[cluster.leader().await?];
     for round in 1..=rounds {

@@ -135,7 +135,7 @@ fn translate<'a>(entries: impl Iterator<Item = &'a LogEntry>, records: &[Record]
             | Command::LeaseRevoke(_)
             | Command::LeaseExpire(_)
             | Command::LeaseCheckpoint(_) => None,
-            Command::BumpRevision(_) | Command::Import(_) => None,
+            Command::BumpRevision(_) | Command::Import(_) | Command::Lineage(_) => None,
             Command::Compact(compact) => compactions.get(&compact.revision.0).copied(),
             Command::Txn(txn) => txn.success.iter().chain(&txn.failure).find_map(|op| match op {
                 Op::Put(put) => number(&put.value),

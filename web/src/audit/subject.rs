@@ -264,7 +264,7 @@ audited! {
         subject.about("role", &request.role);
         subject.range(&request.key, &request.range_end);
     };
-    "quoratepb.Backup/V2Rows" quoratepb::V2RowsRequest: READS;
+    "quoratepb.Backup/Content" quoratepb::ContentRequest: READS;
     "v3lockpb.Lock/Lock" lock::LockRequest: CHANGES, |request, subject| subject.key(&request.name);
     "v3lockpb.Lock/Unlock" lock::UnlockRequest: CHANGES, |request, subject| subject.key(&request.key);
     "v3electionpb.Election/Campaign" election::CampaignRequest: CHANGES, |request, subject| {

@@ -18,7 +18,7 @@ use crate::{
     service::Service,
 };
 use futures::future::join_all;
-use quorate_core::command::Member;
+use quorate_core::{command::Member, types::LineageId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     sync::Arc,
@@ -60,6 +60,7 @@ impl Detail {
 struct Question {
     /// Another cluster may have taken over the address.
     cluster: u64,
+    lineage: Option<LineageId>,
     to: HexId,
     topic: Topic,
 }
@@ -118,7 +119,8 @@ async fn ask<B: Backend, A: DeserializeOwned>(
     limit: Duration,
 ) -> Result<A, String> {
     let status = service.backend.status();
-    let question = encode(&Question { cluster: status.cluster.0, to: HexId(member.id), topic });
+    let lineage = service.backend.current().lineage().id;
+    let question = encode(&Question { cluster: status.cluster.0, lineage, to: HexId(member.id), topic });
     let answer = if member.id == status.raft.member {
         answer(service, &question).await
     } else {
@@ -133,12 +135,15 @@ async fn ask<B: Backend, A: DeserializeOwned>(
 pub(crate) async fn answer<B: Backend>(service: &Service<B>, question: &[u8]) -> Vec<u8> {
     let reject = |reason: String| encode(&Err::<(), _>(reason));
     let status = service.backend.status();
-    let Question { cluster, to, topic } = match serde_json::from_slice(question) {
+    let Question { cluster, lineage, to, topic } = match serde_json::from_slice(question) {
         Ok(question) => question,
         Err(error) => return reject(format!("cannot read the question: {error}")),
     };
     if (cluster, to.0) != (status.cluster.0, status.raft.member) {
         return reject("another member answers at this peer URL".into());
+    }
+    if lineage.zip(service.backend.current().lineage().id).is_some_and(|(theirs, ours)| theirs != ours) {
+        return reject("the member at this peer URL has the data of another lineage".into());
     }
     match topic {
         Topic::Report { detail } => {
@@ -201,7 +206,9 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
 fn symptoms<B: Backend>(service: &Service<B>, quota_bytes: i64) -> Symptoms {
     let (view, load) = (service.backend.current(), service.server.load());
     let raft = service.backend.status().raft;
+    let age_ms = now_ms().saturating_sub(view.lineage().began.0);
     Symptoms {
+        restored: view.lineage().forks.first().map(|fork| (age_ms, fork.revision.0)),
         shortage: raft.shortage,
         trouble: raft.trouble,
         log_blocked_ms: service.server.log_control().map_or(0, |log| milliseconds((log.blocked_for)())),

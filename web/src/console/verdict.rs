@@ -3,6 +3,7 @@
 
 mod availability;
 mod capacity;
+mod durability;
 mod evidence;
 mod finding;
 mod speed;
@@ -53,6 +54,9 @@ pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
     findings.extend(capacity::disks(evidence, false));
     findings.extend(speed::blocked_logs(evidence));
     findings.extend(capacity::certificates(evidence));
+    findings.extend(durability::backup(evidence));
+    findings.extend(durability::restored(evidence));
+    findings.extend(durability::replaced(evidence));
     findings.sort_by_key(|found| Reverse(found.level));
 
     let leader = evidence.list(evidence.leader().as_slice());

@@ -299,7 +299,7 @@ pub(crate) fn member(member: Member) -> pb::Member {
 pub(crate) fn alarm(alarm: &Alarm) -> AlarmMember {
     let kind = match alarm.kind {
         AlarmKind::NoSpace | AlarmKind::DiskFull => AlarmType::Nospace,
-        AlarmKind::Corrupt => AlarmType::Corrupt,
+        AlarmKind::Corrupt | AlarmKind::Superseded => AlarmType::Corrupt,
     };
     AlarmMember { member_id: alarm.member.0, alarm: kind.into() }
 }

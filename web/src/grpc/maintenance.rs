@@ -1,7 +1,7 @@
 //! Maintenance: status, alarms, hashes and leadership of this member.
 
+mod content;
 pub(crate) mod snapshot;
-mod v2_rows;
 
 use crate::{
     api_error::ApiError,

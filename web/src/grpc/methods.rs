@@ -146,8 +146,8 @@ fn other_method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
         "etcdserverpb.Auth/RoleGrantPermission" => unary!(service.role_grant_permission),
         "etcdserverpb.Auth/RoleRevokePermission" => unary!(service.role_revoke_permission),
 
-        "quoratepb.Backup/V2Rows" => {
-            rpc!(|service, request, call| Responses::many(service.v2_rows(request, &call)?))
+        "quoratepb.Backup/Content" => {
+            rpc!(|service, request, call| Responses::many(service.content(request, &call)?))
         }
 
         "grpc.health.v1.Health/Check" => probe(service, |request| one(&health::check(&request)?)),

@@ -59,6 +59,7 @@ impl RequestKind {
             Command::ConfirmLog(_)
             | Command::AnnounceLevel(_)
             | Command::BumpRevision(_)
+            | Command::Lineage(_)
             | Command::Import(_) => Self::Internal,
             Command::LeaseGrant(_) => Self::LeaseGrant,
             // In etcd, the leader revokes expired leases.

@@ -26,6 +26,18 @@ pub struct ExpiringCertificate {
     pub file: String,
 }
 
+/// The backup that a leader runs.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct BackupHealth {
+    /// The backup lacks the changes of at least this time.
+    pub behind_ms: u64,
+    /// A task of the backup, such as the trial restore, has failed for this time.
+    #[serde(default)]
+    pub failing_ms: u64,
+    /// The place of the backup has data that this cluster must not replace.
+    pub is_refused: bool,
+}
+
 /// Durations and rates are [`sustained`] values.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -48,6 +60,11 @@ pub(crate) struct Symptoms {
     /// Seconds until the data reaches the quota, if it grows steadily.
     pub full_in_s: Option<f64>,
     pub certificate: Option<ExpiringCertificate>,
+    pub backup: Option<BackupHealth>,
+    /// The time since the restore or recovery of the cluster, and the last revision that it has kept.
+    pub restored: Option<(u64, i64)>,
+    /// The time since this member has accepted a replacement, and the name of the replaced member.
+    pub replaced: Option<(u64, String)>,
     pub shortage: Option<DiskShortage>,
     pub trouble: Option<Trouble>,
     /// The peers to which this member cannot connect, with the reasons.

@@ -112,8 +112,12 @@ impl Check {
                 result => result.map_err(error_text),
             },
             Self::DataCorruption => {
-                let corrupt =
-                    service.backend.current().alarms().iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
+                let corrupt = service
+                    .backend
+                    .current()
+                    .alarms()
+                    .iter()
+                    .any(|alarm| alarm.kind.public() == AlarmKind::Corrupt);
                 if corrupt { Err("alarm activated: CORRUPT".into()) } else { Ok(()) }
             }
             Self::SerializableRead => read(service, Consistency::Serializable).await.map_err(error_text),

@@ -1,10 +1,13 @@
 //! The members of the cluster, as one member knows them.
 
-use crate::command::{Command, ConfirmedLog, Member, decode_command};
+use super::PeerIdentity;
+use crate::cluster::lineage::Lineage;
+use crate::command::{AlarmKind, Command, ConfirmedLog, Member, decode_command};
 use crate::machine::View;
 use crate::storage::StateReader;
-use crate::types::entry::{Configuration, Entry, Payload};
-use crate::types::{ClusterId, LogId, MemberId};
+use crate::types::entry::{Configuration, Payload};
+use crate::types::{ClusterId, LineageId, LogId, MemberId};
+use crate::wal::Recovered;
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     string::String,
@@ -20,6 +23,8 @@ pub struct Announced {
     pub started: BTreeSet<MemberId>,
     /// See [`ConfirmedLog`].
     pub confirmed: BTreeMap<MemberId, LogId>,
+    /// The lineage of the log. The state may still have none, or that of an ancestor.
+    pub lineage: Option<LineageId>,
 }
 
 /// All members with their announcements, and the removed ones.
@@ -29,6 +34,13 @@ pub struct Roster {
     pub members: Vec<Member>,
     pub announced: Announced,
     pub removed: BTreeSet<MemberId>,
+    pub lineage: Lineage,
+    /// No member was added or removed since the founding.
+    pub has_only_founders: bool,
+    /// The state comes from files, and has not been compared with those of other members.
+    pub is_imported: bool,
+    /// The alarm [`AlarmKind::Superseded`] is raised.
+    pub is_superseded: bool,
 }
 
 /// The members of a cluster, as reported to a process that asks.
@@ -37,6 +49,7 @@ pub struct Roster {
 pub struct ClusterMembers {
     pub cluster: ClusterId,
     pub members: Vec<ClusterMember>,
+    pub lineage: Option<LineageId>,
 }
 
 /// The id, peer URLs and role of one member, as reported to a process that asks.
@@ -51,11 +64,11 @@ pub struct ClusterMember {
 }
 
 impl Announced {
-    /// The announcements in these entries, committed or not.
+    /// The announcements in the unapplied entries, committed or not.
     #[must_use]
-    pub fn in_log(entries: &[Entry]) -> Self {
-        let mut announced = Self::default();
-        for entry in entries {
+    pub fn in_log(log: &Recovered) -> Self {
+        let mut announced = Self { lineage: log.planner.lineage(), ..Self::default() };
+        for entry in &log.entries {
             let Payload::Command { command, .. } = &entry.payload else { continue };
             match decode_command(command) {
                 Ok(Command::Publish(attributes)) => drop(announced.started.insert(attributes.member)),
@@ -80,7 +93,15 @@ impl Roster {
         for (member, last) in view.confirmed_logs() {
             announced.confirm(ConfirmedLog { member: *member, last: *last });
         }
-        Self { members: view.members(), announced, removed: view.removed().clone() }
+        Self {
+            members: view.members(),
+            announced,
+            removed: view.removed().clone(),
+            lineage: Lineage { id: logged.lineage.or(view.lineage().id), ..view.lineage().clone() },
+            has_only_founders: view.has_only_founders(),
+            is_imported: view.import_check().is_some(),
+            is_superseded: view.alarms().iter().any(|alarm| alarm.kind == AlarmKind::Superseded),
+        }
     }
 
     /// Whether a member has run before.
@@ -88,6 +109,27 @@ impl Roster {
     pub fn has_started(&self, member: MemberId) -> bool {
         self.announced.started.contains(&member)
             || self.members.iter().any(|known| known.id == member && !known.name.is_empty())
+    }
+
+    /// Whether a connection to this process must end, because this member has since learned of its removal, or has
+    /// learned its own lineage. The process gets the reason when it connects again.
+    #[must_use]
+    pub fn excludes(&self, peer: &PeerIdentity) -> bool {
+        self.removed.contains(&peer.member) || peer.lineage.is_some() && self.has_other_lineage(peer)
+    }
+
+    pub(super) fn has_other_lineage(&self, peer: &PeerIdentity) -> bool {
+        let member = &peer.member;
+        match (self.lineage.id, peer.lineage) {
+            (Some(ours), Some(theirs)) => ours != theirs,
+            // A restore may repeat the ids of members that have long since run in this cluster.
+            (Some(_), None) => {
+                peer.is_imported
+                    && (self.removed.contains(member) || self.announced.confirmed.contains_key(member))
+            }
+            (None, Some(_)) => self.is_imported && self.removed.contains(member),
+            (None, None) => false,
+        }
     }
 
     /// Whether a log with this end lacks entries that the member has confirmed.
@@ -159,6 +201,10 @@ impl Roster {
             is_learner: member.is_learner,
             has_started: self.has_started(member.id),
         };
-        ClusterMembers { cluster, members: self.members.iter().map(describe).collect() }
+        ClusterMembers {
+            cluster,
+            members: self.members.iter().map(describe).collect(),
+            lineage: self.lineage.id,
+        }
     }
 }

@@ -1,9 +1,10 @@
 //! Tests the admission of peers for every combination of inputs, and how connections affect later decisions.
 
 use super::*;
+use crate::cluster::lineage::{Fork, KeptLog};
 use crate::command::Member;
 use crate::consensus::Configuration;
-use crate::types::{LogIndex, Term};
+use crate::types::{LogIndex, Revision, Term};
 use alloc::{format, string::ToString, vec};
 
 const SILENCE: Duration = Duration::from_secs(1);
@@ -22,11 +23,16 @@ fn peer(incarnation: u64, process: u64) -> PeerIdentity {
         process,
         fresh: false,
         log_end: entry(9),
+        ..PeerIdentity::default()
     }
 }
 
 fn entry(index: u64) -> LogId {
     LogId { term: Term(2), index: LogIndex(index) }
+}
+
+fn dismissed(dismissal: Dismissal) -> Result<(), AdmissionError> {
+    Err(AdmissionError::Dismissed(MemberId(2), dismissal))
 }
 
 fn roster(started: bool) -> Roster {
@@ -39,7 +45,7 @@ fn roster(started: bool) -> Roster {
 fn decision_table_follows_the_rules() {
     use {Cluster as C, Earlier as E, Verdict as V};
     let flags = [false, true];
-    for cluster in [C::Ours, C::Other, C::OtherAtOurAddress] {
+    for cluster in [C::Ours, C::Other, C::OtherAtOurAddress, C::Twin, C::Original, C::Recovered(entry(1))] {
         for earlier in [E::None, E::Same, E::Answers, E::Before, E::After] {
             for (is_removed, has_own_id) in flags.into_iter().flat_map(|one| flags.map(|other| (one, other)))
             {
@@ -63,18 +69,14 @@ fn decision_table_follows_the_rules() {
                     assert_eq!(verdict == V::Accepted, is_member && (continues || succeeds), "{facts:?}");
                     assert_eq!(
                         verdict == V::OldCopy,
-                        is_member && lacks_confirmed && !has_lost_its_data && earlier != E::Answers,
+                        is_member && lacks_confirmed && !has_lost_its_data,
                         "{facts:?}"
                     );
                     // Only verdicts that waiting cannot change may end the process.
-                    assert_eq!(
-                        verdict == V::Founder,
-                        cluster == C::OtherAtOurAddress && is_fresh,
-                        "{facts:?}"
-                    );
+                    assert_eq!(verdict == V::Founder, cluster == C::OtherAtOurAddress, "{facts:?}");
                     assert_eq!(verdict == V::Removed, cluster == C::Ours && is_removed, "{facts:?}");
-                    let is_left_behind = cluster != C::Ours && is_removed && verdict != V::Founder;
-                    assert_eq!(verdict == V::LeftBehind, is_left_behind, "{facts:?}");
+                    let is_left_behind = cluster == C::Recovered(entry(1));
+                    assert_eq!(verdict == V::LeftBehind(entry(1)), is_left_behind, "{facts:?}");
                     assert_eq!(
                         verdict == V::Wiped,
                         is_member && has_lost_its_data && !continues,
@@ -92,11 +94,12 @@ fn clone_is_rejected_while_the_first_process_answers() {
     let check =
         |admission: &Admission, peer: &PeerIdentity, now| admission.check(peer, &[], &roster(true), now);
     admission.opened(&peer(3, 10), Channel::Control, START);
-    assert_eq!(check(&admission, &peer(4, 11), START), Err(AdmissionError::Cloned(MemberId(2))));
+    assert_eq!(check(&admission, &peer(4, 11), START), dismissed(Dismissal::Cloned));
+    assert_eq!(check(&admission, &peer(2, 12), START), Err(AdmissionError::Displaced(MemberId(2))));
     assert_eq!(check(&admission, &peer(3, 10), START), Ok(()));
     assert_eq!(check(&admission, &peer(4, 11), START + SILENCE), Ok(()));
     admission.heard(&peer(3, 10), START + SILENCE);
-    assert_eq!(check(&admission, &peer(4, 11), START + SILENCE), Err(AdmissionError::Cloned(MemberId(2))));
+    assert_eq!(check(&admission, &peer(4, 11), START + SILENCE), dismissed(Dismissal::Cloned));
     admission.closed(&peer(3, 10), Channel::Control);
     assert_eq!(check(&admission, &peer(4, 11), START + SILENCE), Ok(()));
 }
@@ -107,14 +110,9 @@ fn process_of_an_earlier_incarnation_is_rejected() {
     admission.opened(&peer(3, 10), Channel::Control, START);
     admission.closed(&peer(3, 10), Channel::Control);
     for incarnation in [2, 3] {
-        let rejection = admission.check(&peer(incarnation, 11), &[], &roster(true), START).unwrap_err();
         assert_eq!(
-            rejection,
-            AdmissionError::OldIncarnation {
-                member: MemberId(2),
-                seen: Incarnation(3),
-                incarnation: Incarnation(incarnation)
-            }
+            admission.check(&peer(incarnation, 11), &[], &roster(true), START),
+            dismissed(Dismissal::OldIncarnation)
         );
     }
 }
@@ -130,7 +128,7 @@ fn old_copy_is_rejected_at_every_start() {
     roster.announced.confirmed.insert(MemberId(2), entry(8));
     for incarnation in 3..9 {
         let rejection = check(&roster, incarnation, entry(7)).unwrap_err();
-        assert_eq!(rejection, AdmissionError::OldCopy { member: MemberId(2), log_end: entry(7) });
+        assert_eq!(rejection, AdmissionError::Dismissed(MemberId(2), Dismissal::OldCopy(entry(8))));
         assert!(rejection.to_string().contains("`quorate member remove 2`"), "{rejection}");
     }
     assert_eq!(check(&roster, 3, entry(8)), Ok(()), "the right data is back");
@@ -151,12 +149,44 @@ fn wiped_member_gets_instructions() {
 }
 
 #[test]
-fn member_left_behind_is_rejected_for_good() {
-    let old = PeerIdentity { cluster: ClusterId(2), ..peer(9, 11) };
-    let check = |roster: &Roster| admission().check(&old, &[], roster, START).unwrap_err();
-    assert!(!check(&Roster::default()).is_final(), "the member alone has not applied its first entries yet");
-    let rejection = check(&Roster { removed: [MemberId(2)].into(), ..Roster::default() });
-    assert!(rejection.is_final() && rejection.to_string().contains("left behind"), "{rejection}");
+fn only_a_proven_successor_leaves_a_member_behind() {
+    let parent = Some(LineageId(5));
+    let old = PeerIdentity { cluster: ClusterId(2), lineage: parent, ..peer(9, 11) };
+    let check = |parent, log| {
+        let mut roster = Roster { removed: [MemberId(2)].into(), ..Roster::default() };
+        roster.lineage.forks.push(Fork { parent, revision: Revision(1), log });
+        admission().check(&old, &[], &roster, START)
+    };
+    let kept = Some(KeptLog { cluster: old.cluster, end: entry(7) });
+    assert_eq!(check(parent, kept), dismissed(Dismissal::LeftBehind(entry(7))));
+    for unproven in [check(parent, None), check(Some(LineageId(6)), kept)] {
+        assert!(matches!(unproven, Err(AdmissionError::OtherCluster { .. })), "{unproven:?}");
+    }
+}
+
+#[test]
+fn a_cluster_with_equal_flags_is_superseded_only_by_a_living_one_that_has_grown() {
+    for (has_leader, has_only_founders) in [(true, true), (true, false), (false, true)] {
+        let mut roster = Roster { has_only_founders, ..Roster::default() };
+        roster.announced.started.insert(MemberId(1));
+        roster.lineage.id = Some(LineageId(1));
+        let twin = PeerIdentity { lineage: Some(LineageId(2)), has_leader, ..peer(1, 1) };
+        let error = if has_leader && has_only_founders {
+            AdmissionError::Superseded
+        } else {
+            AdmissionError::OtherLineage
+        };
+        assert_eq!(admission().check(&twin, &[], &roster, START), Err(error(MemberId(2), MemberId(1))));
+        assert!(roster.excludes(&twin));
+    }
+}
+
+#[test]
+fn an_old_disk_does_not_remove_a_member_that_was_restored_with_its_old_id() {
+    let mut roster = Roster { removed: [MemberId(2)].into(), ..Roster::default() };
+    roster.lineage.id = Some(LineageId(1));
+    let verdict = admission().check(&PeerIdentity { is_imported: true, ..peer(1, 1) }, &[], &roster, START);
+    assert_eq!(verdict, Err(AdmissionError::OtherLineage(MemberId(2), MemberId(1))));
 }
 
 #[test]

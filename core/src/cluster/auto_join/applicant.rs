@@ -32,6 +32,8 @@ pub struct Applicant {
     listed: Vec<Vec<String>>,
     /// Members that have connected. They prove that a cluster exists, even if the flags are outdated.
     callers: BTreeSet<Vec<String>>,
+    /// Callers that belong to another cluster. At most [`CALLERS_MAX`].
+    strangers: BTreeSet<Vec<String>>,
     plan: Option<Plan>,
     listens_until: Monotonic,
 }
@@ -48,7 +50,7 @@ impl Applicant {
         now: Monotonic,
     ) -> Self {
         let listens_until = now + election_timeout * LISTEN_TIMEOUTS;
-        Self { member, listed, callers: BTreeSet::new(), plan, listens_until }
+        Self { member, listed, callers: BTreeSet::new(), strangers: BTreeSet::new(), plan, listens_until }
     }
 
     /// The peer URLs of each process to ask.
@@ -60,7 +62,7 @@ impl Applicant {
     /// Records that a member with these URLs has tried to connect.
     pub fn on_hello(&mut self, peer_urls: Vec<String>) {
         let is_listed = self.listed.iter().flatten().any(|url| peer_urls.contains(url));
-        if !is_listed && self.callers.len() < CALLERS_MAX {
+        if !is_listed && !self.strangers.contains(&peer_urls) && self.callers.len() < CALLERS_MAX {
             self.callers.insert(peer_urls);
         }
     }
@@ -86,6 +88,7 @@ impl Applicant {
                     return Decision::Join(Place {
                         identity,
                         configuration: configuration(&running.members),
+                        lineage: running.lineage,
                     });
                 }
                 JoinReply::Spent => return Decision::ChangeId,
@@ -101,6 +104,12 @@ impl Applicant {
                     "has a different --initial-cluster, --initial-cluster-token or --restore-from"
                 }
                 JoinReply::Applying(..) | JoinReply::Founded(_) => "has no usable data",
+                JoinReply::Foreign(reason) => {
+                    if self.strangers.len() < CALLERS_MAX {
+                        self.strangers.extend(self.callers.take(urls));
+                    }
+                    reason.as_str()
+                }
                 JoinReply::Wait(reason) => reason.as_str(),
             };
             reasons.push(format!("{}: {reason}", urls.join(",")));

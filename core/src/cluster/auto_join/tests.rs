@@ -56,7 +56,7 @@ fn a_sponsor_replaces_only_the_member_at_the_same_address() {
             member: MemberId(id),
             name: name.into(),
             peer_urls: urls(host),
-            token: String::new(),
+            ..Application::default()
         };
         sponsor(&application, Some(MemberId(occupant)), PLAN.cluster, &roster)
     };
@@ -67,6 +67,30 @@ fn a_sponsor_replaces_only_the_member_at_the_same_address() {
     assert!(matches!(ask(2, "b", 2, 2), Err(JoinReply::Accepted(_))));
     assert!(matches!(ask(9, "a", 1, 8), Err(JoinReply::Wait(_))));
     assert!(matches!(ask(9, "a", 3, 9), Err(JoinReply::Wait(_))));
+    assert!(matches!(ask(9, "x", 1, 9), Err(JoinReply::Wait(_))), "an address is no identity");
+}
+
+#[test]
+fn an_application_must_name_the_cluster() {
+    let roster = Roster { members: vec![member(1, "a", false), member(2, "b", false)], ..Roster::default() };
+    let listing = |name| Application {
+        name: "a".into(),
+        peer_urls: urls(1),
+        listed: [seat(name, &urls(2)[0])].into(),
+        ..Application::default()
+    };
+    let check = |application: Application| application.check("", PLAN.cluster, &roster);
+    assert_eq!(check(listing("b")), Ok(()));
+    assert_eq!(check(Application { planned: PLAN.cluster, ..listing("y") }), Ok(()));
+    assert!(matches!(check(listing("y")), Err(JoinReply::Foreign(_))));
+    assert!(matches!(
+        check(Application { token: "other".into(), ..listing("b") }),
+        Err(JoinReply::Foreign(_))
+    ));
+    assert!(matches!(
+        check(Application { lineage: Some(LineageId(1)), ..listing("b") }),
+        Err(JoinReply::Wait(_))
+    ));
 }
 
 #[test]
@@ -99,7 +123,7 @@ fn accepted_at(hosts: u64, leads: bool) -> Vec<u64> {
     Vec::from_iter((0..3_600_u64).filter(|&second| {
         let (member, peer_urls) = (MemberId(second), urls(second % hosts));
         let join = MembershipChange::Join { member, peer_urls: peer_urls.clone(), replaced: Some(OWN) };
-        let application = Application { member, name: String::new(), peer_urls, token: String::new() };
+        let application = Application { member, name: String::new(), peer_urls, ..Application::default() };
         let mut passes =
             |decision| replacements.limit(&application, decision, &members, leads, at(second)).is_ok();
         let accepted = JoinReply::Accepted(Roster::default().describe(PLAN.cluster));

@@ -1,5 +1,6 @@
 //! Makes the data of the chosen survivor a new cluster of one.
 
+use crate::cluster::lineage::NewLineage;
 use crate::cluster::start::{newest_members, newest_urls};
 use crate::machine::Machine;
 use crate::storage::StateReader;
@@ -34,6 +35,7 @@ pub fn continue_alone<R: StateReader>(
     state: &Machine<R>,
     peer_urls: Option<Vec<String>>,
     bump_revision: i64,
+    lineage: NewLineage,
 ) -> Result<bool, AloneError> {
     if state.is_diverged() {
         return Err(AloneError::StateLost);
@@ -49,6 +51,6 @@ pub fn continue_alone<R: StateReader>(
     if is_alone && bump_revision == 0 && own_urls.as_ref() == Some(&peer_urls) {
         return Ok(false);
     }
-    log.leave_others(peer_urls, bump_revision, state.feature_level());
+    log.leave_others(peer_urls, bump_revision, state.feature_level(), lineage);
     Ok(true)
 }

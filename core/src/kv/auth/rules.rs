@@ -184,6 +184,7 @@ impl Auth {
             | Command::LeaseExpire(_)
             | Command::LeaseCheckpoint(_)
             | Command::BumpRevision(_)
+            | Command::Lineage(_)
             | Command::Import(_) => Ok(()),
         }
     }

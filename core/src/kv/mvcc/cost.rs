@@ -52,7 +52,11 @@ pub(crate) fn cost<R: StateReader>(store: &Store<R>, command: &Command, older: O
         | Command::ConfirmLog(_)
         | Command::AnnounceLevel(_)
         | Command::Import(_) => 0,
-        Command::V2(_) | Command::V2Guarded(_) | Command::Auth(_) | Command::BumpRevision(_) => 0,
+        Command::V2(_)
+        | Command::V2Guarded(_)
+        | Command::Auth(_)
+        | Command::BumpRevision(_)
+        | Command::Lineage(_) => 0,
     }
 }
 

@@ -1,6 +1,7 @@
 //! The log half's handling of messages from the state half.
 
 use super::LogHalf;
+use crate::command::AlarmKind;
 use crate::consensus::ConsensusInput;
 use crate::member::io::{LogEffect, ToLogHalf};
 use crate::types::Now;
@@ -43,7 +44,7 @@ impl LogHalf {
                     self.step_consensus(now, ConsensusInput::AskForState { first }, out);
                 }
             }
-            ToLogHalf::Undecided => self.raise_corrupt(now, out),
+            ToLogHalf::Undecided => self.raise_for_cluster(now, AlarmKind::Corrupt, out),
             ToLogHalf::FeatureLevel { cluster, due } => self.on_feature_level(now, cluster, due, out),
             ToLogHalf::Installable(installable) => {
                 self.step_consensus(now, ConsensusInput::Install(*installable), out)

@@ -1,7 +1,7 @@
 //! Membership changes and the configurations that they result in.
 
 use super::Configuration;
-use crate::types::MemberId;
+use crate::types::{LineageId, MemberId};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     string::String,
@@ -55,6 +55,8 @@ pub struct MemberHistory {
     /// Removed members. Their ids are never used again, because votes and acknowledgements were given under
     /// them.
     pub removed: BTreeSet<MemberId>,
+    /// `None` until the members have drawn it.
+    pub lineage: Option<LineageId>,
 }
 
 impl Configuration {

@@ -65,6 +65,7 @@ fn every_record_kind_keeps_its_bytes() {
         Record::Install { last: id, state: StateNumber(2) },
         Record::State(StateNumber(2)),
         Record::Identity(identity()),
+        Record::Lineage(crate::types::LineageId(0xc)),
     ];
     let text: Vec<String> = records.iter().map(|record| format!("{record:?}\n{}", encoded(record))).collect();
     insta::assert_snapshot!(text.join("\n\n"));

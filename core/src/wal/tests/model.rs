@@ -30,7 +30,11 @@ impl Model {
                 self.entries.clear();
             }
             Record::State(state) => self.state = *state,
-            Record::SegmentHeader(_) | Record::TornTail { .. } | Record::Idle | Record::Identity(_) => {}
+            Record::SegmentHeader(_)
+            | Record::TornTail { .. }
+            | Record::Idle
+            | Record::Identity(_)
+            | Record::Lineage(_) => {}
         }
     }
 

@@ -30,7 +30,7 @@ const SECTIONS: [(&str, &str); 8] = [
     ("Snapshots and state checks", "_snapshot_ snap_db_ server_snapshot quorate_state_"),
     ("The v2 API", "debugging_store_"),
     ("Audit log and process", "audit_ log_lines_ spans_ process_ process_network os_fd_"),
-    ("Backups", "quorate_backup_"),
+    ("Backups", "quorate_backup_ quorate_restored_ quorate_replaced_"),
 ];
 
 fn request(member: &Member, method_and_path: &str, body: &str) -> String {

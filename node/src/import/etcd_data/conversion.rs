@@ -115,6 +115,7 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted> {
         configuration: replay.members.configuration(),
         attributes: replay.members.attributes(),
         removed: replay.members.removed.clone(),
+        forks: Vec::new(),
         bump_revision: 0,
         mark_compacted: false,
     };

@@ -1,7 +1,7 @@
 //! The connections that other processes open, up to their hello.
 
 use super::{
-    Transport,
+    PeerEvent, Transport,
     end::End,
     frame::{FrameReader, write_all},
     hello::{
@@ -18,7 +18,7 @@ use crate::{
     net::{Stream, slots::Slots, tls::CertificateRejection},
 };
 use quorate_core::{
-    cluster::auto_join::JoinReply,
+    cluster::{admission::AdmissionError, auto_join::JoinReply},
     command::Member,
     storage::codec::{self, FrameError},
 };
@@ -100,7 +100,9 @@ async fn accept_hello(
     let certificate = settings.tls.check(&stream, address, peer_urls).await;
     let hello = match hello {
         Ok(Ok(Opening::Hello(hello))) => hello,
-        Ok(Ok(request)) => return answer(transport, &mut stream, request, certificate).await.map(|()| None),
+        Ok(Ok(request)) => {
+            return answer(transport, &mut stream, address, request, certificate).await.map(|()| None);
+        }
         Ok(Err(End::Frame(error @ FrameError::Version { .. }))) => {
             // A newer release needs a reply that it can read.
             let reason = format!(
@@ -113,14 +115,10 @@ async fn accept_hello(
         Ok(Err(end)) => return Err(end),
         Err(_) => return Err(End::Foreign("no data received in time")),
     };
-    let admitted = certificate
-        .map_err(|reason| PeerRejection::Rejected(reason.to_string()))
-        .and_then(|()| match hello.check_receiver(settings.cluster, settings.member) {
-            // A removed member must learn of its removal even if all members that it knows were replaced.
-            Err(_) if (settings.roster)().removed.contains(&hello.from.member) => Err(PeerRejection::Removed),
-            checked => checked,
-        })
-        .and_then(|()| transport.admit(&hello.from, &hello.peer_urls));
+    let admitted = match certificate {
+        Ok(()) => admit(transport, &hello).await,
+        Err(reason) => Err(PeerRejection::Rejected(reason.to_string())),
+    };
     if let Err(rejection) = admitted {
         transport.close_with(&mut stream, rejection.clone().into_reply()).await?;
         return Err(End::Rejection(rejection));
@@ -128,6 +126,14 @@ async fn accept_hello(
     let out = codec::encoded(PROTOCOL, &HelloReply::Accepted(transport.identity()));
     write_all(&mut stream, &out, transport.stall()).await?;
     Ok(Some((stream, reader, hello)))
+}
+
+async fn admit(transport: &Transport, hello: &Hello) -> Result<(), PeerRejection> {
+    let (settings, admitted) = (&transport.0.settings, transport.admit(&hello.from, &hello.peer_urls));
+    if matches!(admitted, Err(AdmissionError::Superseded(..))) && !(settings.roster)().is_superseded {
+        (settings.deliver)(PeerEvent::Superseded).await;
+    }
+    hello.check(settings.cluster, settings.member, admitted)
 }
 
 /// Serves an accepted connection. Errors are those from before the hello was accepted.
@@ -177,19 +183,26 @@ async fn serve(
 async fn answer(
     transport: &Transport,
     stream: &mut Stream,
+    address: SocketAddr,
     request: Opening,
     certificate: Result<(), CertificateRejection>,
 ) -> Result<(), End> {
     let settings = &transport.0.settings;
     match request {
         Opening::Join(request) => {
-            let reply = match (&certificate, request, &settings.sponsor) {
-                (Err(rejection), ..) => JoinReply::Wait(rejection.to_string()),
-                (_, JoinRequest::Apply(application), Some(sponsor)) => sponsor(application).await,
-                (_, JoinRequest::Apply(_), None) => {
-                    JoinReply::Wait("runs without --auto-join; set this flag on all members".into())
+            let reply = match (&certificate, request) {
+                (Err(rejection), _) => JoinReply::Wait(rejection.to_string()),
+                // The sponsor calls back at these URLs. Only with TLS does that prove that the certificate covers them.
+                (_, JoinRequest::Apply(application))
+                    if matches!(stream, Stream::Right(_))
+                        && !application.peer_urls.iter().all(|url| url.starts_with("https:")) =>
+                {
+                    JoinReply::Wait(
+                        "uses TLS, and accepts only https:// in --initial-advertise-peer-urls".into(),
+                    )
                 }
-                (_, JoinRequest::Identify(_), _) => {
+                (_, JoinRequest::Apply(application)) => (settings.sponsor)(application, address).await,
+                (_, JoinRequest::Identify(_)) => {
                     JoinReply::Wait(format!("member {} still runs there", settings.member))
                 }
             };

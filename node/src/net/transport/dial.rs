@@ -136,7 +136,8 @@ impl Dialler {
         let (mut stream, reply) =
             send_first(&urls, tls, &mut reader, hello, [limit, transport.stall()]).await?;
         let HelloReply::Accepted(peer) = reply else { return Err(End::Reply(reply)) };
-        if let Err(rejection) = check_answerer(&peer, self.member).and_then(|()| transport.admit(&peer, &[]))
+        if let Err(rejection) =
+            check_answerer(&peer, self.member).and_then(|()| Ok(transport.admit(&peer, &[])?))
         {
             let _ = transport.close_with(&mut stream, Frame::Leave(rejection.clone().into_reply())).await;
             return Err(End::Rejection(rejection));

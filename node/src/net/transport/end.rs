@@ -21,6 +21,7 @@ pub(super) enum End {
     #[error("{}", match .0 {
         HelloReply::Rejected(reason) | HelloReply::Banned(reason) => format!("rejected by the peer: {reason}"),
         HelloReply::Removed => REMOVED.into(),
+        HelloReply::Dismissed(member, dismissal) => format!("rejected by the peer: {}", dismissal.explain(*member)),
         HelloReply::Accepted(_) => "unexpected reply: the peer accepted the connection twice".into(),
     })]
     Reply(HelloReply),

@@ -5,7 +5,7 @@ use super::{
     PeerEvent, Transport,
     end::End,
     frame::{FrameReader, Heard},
-    hello::{Channel, PROTOCOL, PeerIdentity, PeerRejection},
+    hello::{Channel, PROTOCOL, PeerIdentity},
     route::Route,
 };
 use crate::{
@@ -133,9 +133,8 @@ impl<'a> Link<'a> {
                     settings.traffic.appends_received.count(&envelope.message);
                     (settings.deliver)(PeerEvent::Received(envelope)).await;
                 }
-                // A removed member that missed its removal is informed when it reconnects.
-                Frame::Ping(_) if (settings.roster)().removed.contains(&member) => {
-                    return Err(End::Rejection(PeerRejection::Removed));
+                Frame::Ping(_) if (settings.roster)().excludes(self.peer) => {
+                    return Err(End::Foreign("the peer was removed, or has another lineage"));
                 }
                 Frame::Ping(sent) => {
                     self.ping.send_replace(Some(sent));

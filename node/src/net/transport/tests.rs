@@ -74,7 +74,9 @@ async fn peer_with_roster(member: u64, fresh: bool, silence: Duration, roster: R
             Box::pin(async move { answer })
         }),
         answer: Arc::new(|question| Box::pin(async move { [b"about ", &question[..]].concat() })),
-        sponsor: None,
+        sponsor: Arc::new(|_, _| Box::pin(async { JoinReply::Spent })),
+        token: None,
+        has_leader: Arc::new(|| false),
         version_page: "{}".into(),
         observations: Observations::default(),
         traffic: Traffic::default(),
@@ -524,8 +526,7 @@ fn hello(cluster: u64, to: u64) -> Vec<u8> {
         release: "0".into(),
         incarnation: Incarnation(1),
         process: 9,
-        fresh: false,
-        log_end: LogId::default(),
+        ..PeerIdentity::default()
     };
     let mut bytes = MAGIC.to_vec();
     codec::encode(

@@ -145,6 +145,7 @@ fn place(member: u64) -> identity::Place {
     identity::Place {
         identity: Identity { cluster: quorate_core::types::ClusterId(7), member: MemberId(member) },
         configuration,
+        lineage: None,
     }
 }
 

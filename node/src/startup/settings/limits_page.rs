@@ -31,7 +31,7 @@ const CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
     crate::telemetry::throttle => REJECTIONS_BURST REJECTIONS_INTERVAL;
     quorate_config => MAX_REQUEST_BYTES_CEILING;
     quorate_config::bucket_limits => BODY_BYTES_MAX MARGIN_BYTES PIECES_AT_ONCE PIECE_BYTES REQUEST_LIMIT RETRIES
-        SWEEP_DELAY UNSENT_BYTES_MAX;
+        MERGE_DELAY UNSENT_BYTES_MAX;
     quorate_config::memory => BUDGET_LEAST_BYTES DEFAULT_MOST_BYTES;
     quorate_wire::frame => FRAME_BYTES LARGE_FRAME_BYTES;
     quorate_wire::queue => QUEUE_BYTES QUEUE_MESSAGES;

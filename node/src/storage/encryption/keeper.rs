@@ -8,13 +8,17 @@ use crate::storage::error::{Result, StorageError, failed};
 use crate::{random, storage::durable};
 use quorate_core::storage::codec;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hmac;
 use serde::{Deserialize, Serialize};
 use std::{
     fs::File,
     io,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::Duration,
 };
@@ -29,11 +33,14 @@ const PURPOSE: &[u8] = b"quorate data key";
 const COPY_BYTES: usize = 4096;
 const COPIES: usize = 2;
 
+/// Whether the backup of this process uses the master keys of its data directory. It only selects a log message.
+pub(crate) static SHARED_WITH_BACKUP: AtomicBool = AtomicBool::new(false);
+
 /// The stored form of a data key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Wrapped {
+pub struct Wrapped {
     /// The name of the master key, for error messages.
-    master: String,
+    pub master: String,
     nonce: [u8; NONCE_LEN],
     /// The encrypted key and its tag.
     sealed: Vec<u8>,
@@ -76,6 +83,11 @@ impl Wrapped {
         first.or(second).map(Some).map_err(|error| StorageError::DamagedDataKey(path.into(), error))
     }
 
+    /// Whether the first master key decrypts the data key in a file.
+    pub(crate) fn has_first(path: &Path, masters: &Masters) -> bool {
+        Self::read(path).ok().flatten().is_some_and(|wrapped| wrapped.open(&masters.0[0]).is_some())
+    }
+
     /// Whether all copies are stored and valid.
     fn is_stored(&self, path: &Path) -> bool {
         let copies = Self::copies(path).ok().flatten();
@@ -90,6 +102,43 @@ impl Wrapped {
             bytes.resize(copy * COPY_BYTES, 0);
         }
         durable::replace(path, &bytes)
+    }
+}
+
+/// The content of a file of master keys, for data keys that are stored outside of a data directory.
+#[derive(Clone, Debug)]
+pub struct Masters(Vec<MasterKey>);
+
+impl Masters {
+    /// Reads at least one key.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is malformed.
+    pub fn read(path: &Path) -> Result<Self> {
+        master_keys::read(path).map(Self)
+    }
+
+    /// The name of the first master key, and a number that identifies the key without revealing it.
+    #[must_use]
+    pub fn first(&self) -> (&str, u64) {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0[0].key), PURPOSE);
+        (&self.0[0].name, u64::from_le_bytes(*tag.as_ref().first_chunk().expect("a tag has 32 bytes")))
+    }
+
+    pub(crate) const fn has_previous(&self) -> bool {
+        self.0.len() > 1
+    }
+
+    /// Encrypts a data key with the first master key.
+    #[must_use]
+    pub fn wrap(&self, data_key: &[u8; KEY_BYTES]) -> Wrapped {
+        Wrapped::new(&self.0[0], data_key)
+    }
+
+    /// `None` if no master key decrypts the data key.
+    #[must_use]
+    pub fn open(&self, wrapped: &Wrapped) -> Option<[u8; KEY_BYTES]> {
+        self.0.iter().find_map(|master| wrapped.open(master))
     }
 }
 
@@ -192,14 +241,6 @@ impl Keeper {
         Ok(Some(keeper))
     }
 
-    /// Confirms that the first master key encrypts the data key, for a command that has no log.
-    ///
-    /// # Errors
-    /// The reason why another master key is still needed.
-    pub fn check(self) -> Result<()> {
-        self.trouble.map_or(Ok(()), Err)
-    }
-
     /// Each call draws a new salt, so writers should share one result.
     #[must_use]
     pub fn data_key(&self) -> DataKey {
@@ -253,10 +294,14 @@ impl Keeper {
         wrapped.write(&self.path).map_err(failed("write", &self.path))?;
         self.wrapped = wrapped;
         let before = std::mem::replace(&mut self.master, first).name;
+        let rest = if SHARED_WITH_BACKUP.load(Ordering::Relaxed) {
+            "keep the previous master key until the backup has followed"
+        } else {
+            "the previous master key is no longer needed"
+        };
         tracing::info!(
             target: "quorate", master_key = self.master.name, previous_master_key = before,
-            "the data key is now encrypted with the first master key; the previous master key is no longer \
-             needed"
+            "the data key is now encrypted with the first master key; {rest}"
         );
         Ok(())
     }

@@ -1,10 +1,10 @@
 //! The thread that writes to the state store.
 
 use super::{
-    FjallReader, SUSPECT, StateError, StateStore, StoreMetrics, metrics::timed, no_thread,
+    DIVERGED, FjallReader, SUSPECT, StateError, StateStore, StoreMetrics, metrics::timed, no_thread,
     receiving::Receiver, writer::StateWriter,
 };
-use crate::storage::data_dir::StateDirectories;
+use crate::storage::{data_dir::StateDirectories, durable::sync_name};
 use quorate_core::{
     member::{StoreDone, StoreWork},
     storage::WriteBatch,
@@ -67,9 +67,18 @@ impl Persister {
     /// Makes the next start check every file and row of the state. Call it before the member stops because of
     /// its state: otherwise damage that only a read finds would stop the member after each start.
     pub fn mark_suspect(&self) {
-        let path = self.path.lock().unwrap_or_else(PoisonError::into_inner).join(SUSPECT);
-        if let Err(error) = fs::write(&path, []) {
-            tracing::warn!(target: "quorate", %error, path = %path.display(), "could not mark the state for a check");
+        self.mark(SUSPECT);
+    }
+
+    /// Keeps the files of the current state after its replacement.
+    pub fn mark_diverged(&self) {
+        self.mark(DIVERGED);
+    }
+
+    fn mark(&self, name: &str) {
+        let path = self.path.lock().unwrap_or_else(PoisonError::into_inner).join(name);
+        if let Err(error) = fs::write(&path, []).and_then(|()| sync_name(&path)) {
+            tracing::warn!(target: "quorate", %error, path = %path.display(), "could not mark the state");
         }
     }
 

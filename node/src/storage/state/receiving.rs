@@ -109,7 +109,7 @@ impl Receiver {
         self.obsolete.retain(|(path, readers)| {
             let read = Arc::strong_count(readers) > 1;
             if !read {
-                log_failure(StateStore::delete(path));
+                log_failure(StateStore::retire(path));
             }
             read
         });
@@ -124,6 +124,23 @@ fn log_failure(deleted: Result<(), StateError>) {
 }
 
 impl StateStore {
+    /// Deletes a state that a snapshot has replaced. A diverged state goes aside, because the majority may be wrong.
+    pub(crate) fn retire(path: &Path) -> Result<(), StateError> {
+        if is_being_deleted(path) || !path.join(super::DIVERGED).exists() {
+            return Self::delete(path);
+        }
+        // Bad memory may cause any number of repairs, so only two states are kept.
+        let [first, last] = ["diverged-first", "diverged-last"].map(|name| path.with_file_name(name));
+        let aside = if first.exists() { last } else { first };
+        delete(&aside)?;
+        durable::rename(path, &aside).map_err(failed("move aside", path))?;
+        tracing::warn!(
+            target: "quorate", moved_to = %aside.display(),
+            "moved the diverged state aside; delete it when you no longer need it"
+        );
+        Ok(())
+    }
+
     /// Deletes a state directory. It is renamed first, so that a partly deleted directory is never opened.
     ///
     /// # Errors

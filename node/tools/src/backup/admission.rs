@@ -1,160 +1,321 @@
-//! Decides whether a cluster may continue a backup. Its id proves nothing: a cluster that starts empty with the old
-//! flags has the old id, and reaches the saved revision after some time.
+//! Begins a session: collects the facts for [`backup::admit`], and carries out its decision.
 
 use super::{
-    Options, REPEAT_LIMIT, SAMPLE_LIMIT,
-    directory::{End, History},
-    founding,
-    mirror::Mirror,
-    next_step,
+    Backup, READ_LIMIT,
+    cluster::{self, Identity, Watch},
+    history::History,
+    name::{Folder, Name},
+    recorder::Recorder,
+    session::Session,
+    source::Reader,
+    store::{Origin, Store, Tip, Writer, damage_of},
 };
-use crate::client::{
-    Channel, Client, reader,
-    requests::{every_key, only},
-    watch::{rows_by_revision, watch_member},
+use crate::{
+    client::{ANSWER_LIMIT, Channel, reader, requests::every_key},
+    output::report,
 };
-use anyhow::{Result, anyhow, bail};
-use bytes::Bytes;
-use quorate_core::types::{ClusterId, Revision};
-use quorate_etcd::{Base, HistoryRecord};
-use quorate_node::import::DatabaseFile;
-use quorate_web::proto::{
-    etcdserverpb::{
-        RangeRequest,
-        range_request::{SortOrder, SortTarget},
-    },
-    mvccpb::Event,
+use anyhow::{Result, ensure};
+use quorate_core::{
+    cluster::backup::{self, Branch, Refusal},
+    kv::mvcc::KeyValueRef,
+    types::{Revision, WallMs},
 };
-use std::ops::ControlFlow;
-use tokio::time::timeout;
+use quorate_node::clock::Clock;
+use quorate_web::proto::etcdserverpb::{
+    RangeRequest,
+    range_request::{SortOrder, SortTarget},
+};
+use std::{collections::BTreeSet, sync::Arc};
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
-/// Keys that are compared if the cluster has compacted the last saved change.
+/// If the last saved change is compacted, this many created keys and this many modified keys are compared.
 const COMPARED_KEYS: i64 = 16;
+/// A branch remembers this many owners. The flags of the members change as a cluster grows.
+const OWNERS_MAX: usize = 16;
 
-/// The id of the running cluster, if it has the saved data or was restored from its end. `None` for a new backup.
-pub(super) async fn admit(
-    client: &Client,
-    options: &Options,
-    histories: &[History],
-    mirror: Option<&mut Mirror>,
-) -> Result<Option<ClusterId>> {
-    let found = client.range(&only("\0")).await.map_err(|status| anyhow!(next_step(&status)))?;
-    let header = found.header.unwrap_or_default();
-    let (found, to) = (ClusterId(header.cluster_id), options.to.display());
-    let newest = histories.iter().rev().find_map(|history| Some((history, history.bases.last()?)));
-    let Some((history, base)) = newest else { return Ok(None) };
-    let end = history.end()?.unwrap_or_default();
-    let continues = if found != base.cluster {
-        let restored = |founded| Some(founding::cluster_id(founded, history.newest_point()?));
-        Some(options.for_member.and_then(restored) == Some(found))
-    } else if header.revision < end.revision.0 {
-        Some(false)
-    } else {
-        Box::pin(has_saved_data(client, options, history, base, &end, mirror)).await?
-    };
-    let problem = match continues {
-        Some(true) => return Ok(Some(found)),
-        Some(false) => "is the backup of another cluster",
-        None => "may be the backup of another cluster, and its data cannot be compared",
-    };
-    let remedy = match (options.for_member, continues) {
-        (None, _) => {
-            format!("choose another --to, or add --cluster-id {found} if this cluster has the wanted data")
-        }
-        (_, None) => {
-            "move the leadership to the oldest member, restore the backup with --restore-from, or choose \
-                      another --backup-to"
-                .to_owned()
-        }
-        _ => "restore the backup with --restore-from, or choose another --backup-to".to_owned(),
-    };
-    bail!(
-        "{to} {problem}: it has revision {} of cluster {}, and the members have revision {} of cluster {found} (a \
-         cluster that starts empty has its old ID); {remedy}",
-        end.revision,
-        base.cluster,
-        header.revision
-    )
+#[derive(Debug, thiserror::Error)]
+#[error("{1}")]
+pub(super) struct Refused(pub Refusal, pub String);
+
+/// The place, as seen by one cluster.
+struct Found {
+    branches: Vec<Branch>,
+    /// The newest history of its lineage, or else an empty one in `fresh`.
+    own: History,
+    origin: Origin,
+    /// `None` if the newest object cannot be read.
+    tip: Option<Tip>,
+    /// [`Tip::change`] of the newest readable object.
+    change: Option<(Revision, u64)>,
+    /// The reason why the data key of `own` cannot be decrypted.
+    key_problem: Option<String>,
+    fresh: Folder,
+    has_cluster_id: bool,
+    /// The value of `--accept`. It changes once the accepted cluster has written, so the flag acts once.
+    code: String,
 }
 
-/// `None` if this is unknown.
-async fn has_saved_data(
-    client: &Client,
-    options: &Options,
-    history: &History,
-    base: &Base,
-    end: &End,
-    mirror: Option<&mut Mirror>,
-) -> Result<Option<bool>> {
-    if end.changed == end.revision
-        && let Some(is_equal) = has_changes(client, end.revision, &end.rows).await
-    {
-        return Ok(Some(is_equal));
+impl Found {
+    fn read(store: &Store, identity: &Identity) -> Result<Self> {
+        let (histories, lineage) = (store.histories()?, identity.id());
+        let fresh =
+            Folder { began: histories.iter().map(|history| history.written().0).max().unwrap_or(0), lineage };
+        let own = histories.iter().rfind(|history| history.folder.lineage == lineage).cloned();
+        let own = own.unwrap_or_else(|| History::new(fresh, Vec::new()));
+        let newest = own
+            .newest_first()
+            .first()
+            .map(|(_, name)| damage_of(store.read(own.folder, *name)))
+            .transpose()?;
+        let origins = histories.iter().map(|history| store.origin(history)).collect::<Result<Vec<_>>>()?;
+        let last = histories.last().map_or(fresh, |history| history.folder);
+        let (origin, tip) = (store.origin(&own)?, newest.and_then(Result::ok).map(|body| body.tip));
+        let readable = if tip.is_some() { tip } else { store.tip(&own)? };
+        let key = origin.key.map(|id| damage_of(store.data_key(id))).transpose()?;
+        Ok(Self {
+            branches: store.branches(&histories)?,
+            origin,
+            tip,
+            change: readable.and_then(|tip| tip.change),
+            key_problem: key.and_then(Result::err),
+            has_cluster_id: origins.iter().any(|origin| origin.identity.cluster == identity.cluster),
+            code: format!("{:08x}", xxh3_64(format!("{lineage} {last}").as_bytes()) >> 32),
+            own,
+            fresh,
+        })
     }
-    if let Some(mirror) = mirror {
-        mirror.fetch_newest().await?;
-    }
-    if end.changed < end.revision
-        && let Ok(rows) = history.last_changes(base)
-        && let Some(is_equal) = has_changes(client, end.revision, &rows).await
-    {
-        return Ok(Some(is_equal));
-    }
-    // After the loss of all disks, each member is younger than the end of the backup.
-    if options.member_since.is_some_and(|since| since >= end.time.0) {
-        return Ok(None);
-    }
-    let rows = unchanged_rows(client, end.revision).await?;
-    let compared = if rows.is_empty() { None } else { contains(history, base, rows).ok() };
-    Ok(compared.or((options.member_since.is_some() || end.revision == Revision(1)).then_some(true)))
 }
 
-/// Whether a revision has these changes in the cluster. `None` if the cluster does not repeat the revision.
-async fn has_changes(client: &Client, revision: Revision, saved: &[(Bytes, Bytes)]) -> Option<bool> {
-    saved.first()?;
-    let keys = every_key();
-    let watch = async |channel: Channel| {
-        let compare = |events: &[Event], _: i64| match rows_by_revision(events).next() {
-            Some((found, rows)) => ControlFlow::Break((found == revision).then_some(rows == saved)),
-            None => ControlFlow::Continue(()),
+impl Backup<'_> {
+    pub(super) async fn admit(&self, member: &Channel) -> Result<(Session<'_>, Watch)> {
+        let (identity, _) = self.ask(member, ANSWER_LIMIT, cluster::identify).await?;
+        let (id, wanted) = (identity.cluster, self.options.cluster_id.unwrap_or(identity.cluster));
+        ensure!(
+            id == wanted,
+            "cluster ID mismatch: the member belongs to cluster {id}, but --cluster-id is {wanted}"
+        );
+        let asking = identity.clone();
+        let mut found = self.with_store(move |store| Found::read(store, &asking)).await?;
+        let newest = async || {
+            self.ask(member, ANSWER_LIMIT, async |member| cluster::revision_of(member, identity.id()).await)
+                .await
         };
-        watch_member(client, channel, &keys, revision.0, compare).await
-    };
-    timeout(REPEAT_LIMIT, client.wait(watch)).await.ok()?.ok()?
-}
+        let revision = newest().await?;
+        if !Box::pin(self.may_continue(member, &identity, revision, &found)).await? {
+            (found.own, found.tip) = (History::new(found.fresh, Vec::new()), None);
+        }
+        let Found { own, origin: Origin { mut owners, key: old_key, .. }, tip, .. } = found;
+        let has_history = async |member| cluster::has_history(member, own.last()).await;
+        let has_changes = own.last() > Revision(0) && self.ask(member, ANSWER_LIMIT, has_history).await?;
+        if !has_changes && !own.changes.is_empty() && !self.options.once {
+            report(format_args!(
+                "the changes after revision {} were compacted; continuing with a snapshot",
+                own.last()
+            ));
+        }
+        let after =
+            if has_changes && !self.options.once && !self.has_skipped.take() { own.last() } else { revision };
+        let watch =
+            self.ask(member, ANSWER_LIMIT, async |member| Watch::open(member, after.next()).await).await?;
+        let mut next_tip = tip.unwrap_or_default();
+        if next_tip.change.is_none_or(|(known, _)| known != after) {
+            next_tip.change = self.digest_at(member, after).await?.map(|digest| (after, digest));
+        }
+        // The watch cannot move to another process, so this check holds for all its changes.
+        ensure!(newest().await? >= revision, "the revision of the member has gone back");
 
-/// The newest keys that have not changed after a revision, each encoded with its value and its revisions.
-async fn unchanged_rows(client: &Client, revision: Revision) -> Result<Vec<Bytes>> {
-    let request = RangeRequest {
-        max_mod_revision: revision.0,
-        sort_target: SortTarget::Mod as i32,
-        sort_order: SortOrder::Descend as i32,
-        limit: COMPARED_KEYS,
-        ..every_key()
-    };
-    let read = async |channel: Channel| reader(channel).range(request.clone()).await;
-    let found = client.ask_within(SAMPLE_LIMIT, read).await.map_err(|status| anyhow!(next_step(&status)))?;
-    let puts: Vec<Event> =
-        found.into_inner().kvs.into_iter().map(|kv| Event { kv: Some(kv), ..Event::default() }).collect();
-    Ok(rows_by_revision(&puts).flat_map(|(_, rows)| rows).map(|(_, row)| row).collect())
-}
+        owners.retain(|owner| Some(*owner) != self.options.owner);
+        let owners = self.options.owner.into_iter().chain(owners).take(OWNERS_MAX).collect();
+        let folder = own.folder;
+        let writer = self.with_store(move |store| {
+            let writer =
+                Writer { folder, origin: Origin { identity, owners, key: store.choose_key(old_key)? } };
+            store.store_keys(&writer).map(|()| Arc::new(writer))
+        });
+        let writer = writer.await?;
+        let continues =
+            after == own.last() && tip.is_some() && writer.origin.key == old_key && own.is_whole();
+        let snapshot = own.snapshots.last().copied().filter(|_| continues);
+        let mut recorder = Recorder::new(after, own.written().max(WallMs(folder.began)), next_tip);
+        if let Some(snapshot) = snapshot {
+            recorder.add_snapshot(&snapshot.base);
+            recorder.bytes = own.bytes_after(snapshot.base.time);
+        }
+        let now = Clock.now().wall;
+        let saved =
+            Some(next_tip.confirmed.time).filter(|time| !self.options.once && (1..=now.0).contains(&time.0));
+        self.progress.borrow_mut().resume(&own, saved);
+        Ok((
+            Session {
+                backup: self,
+                member: member.clone(),
+                writer,
+                recorder: recorder.into(),
+                snapshot: snapshot.into(),
+                began: (now.max(own.written()), Instant::now()),
+                compared: own.written().into(),
+                has_rival: false.into(),
+            },
+            watch,
+        ))
+    }
 
-/// Whether a snapshot and its later changes have all these rows.
-fn contains(history: &History, base: &Base, mut missing: Vec<Bytes>) -> Result<bool> {
-    DatabaseFile::database(&history.snapshot(base), history.key.clone()?)?.changes(&mut |_, saved| {
-        missing.retain(|row| row[..] != saved[..]);
-        Ok(())
-    })?;
-    for (first, path) in history.changes.iter().rev() {
-        let mut file = history.reader(path)?;
-        while let Some(record) = file.read()? {
-            if let HistoryRecord::Changes { rows, .. } = record {
-                missing.retain(|row| rows.iter().all(|(_, saved)| saved != row));
+    pub(super) async fn digest_at(&self, member: &Channel, revision: Revision) -> Result<Option<u64>> {
+        self.ask(member, 3 * ANSWER_LIMIT, async |member| cluster::digest_at(member, revision).await).await
+    }
+
+    /// See [`backup::Writer::has_last_change`].
+    async fn has_last_change(
+        &self,
+        member: &Channel,
+        revision: Revision,
+        found: &Found,
+    ) -> Result<Option<bool>> {
+        let Some((changed, saved)) = found.change else { return Ok(None) };
+        if changed > revision {
+            return Ok(Some(false));
+        }
+        let Some(digest) = self.digest_at(member, changed).await? else {
+            // A slow watch must not count as a compaction.
+            let has_history = async |member| cluster::has_history(member, Revision(changed.0 - 1)).await;
+            let is_kept = self.ask(member, ANSWER_LIMIT, has_history).await?;
+            ensure!(!is_kept, "the member has not sent the changes of revision {changed} in time");
+            return Ok(None);
+        };
+        // An older object can only prove a difference.
+        Ok((digest != saved || found.tip.is_some()).then_some(digest == saved))
+    }
+
+    /// `false` if the cluster may write, but only to a new folder.
+    async fn may_continue(
+        &self,
+        member: &Channel,
+        identity: &Identity,
+        revision: Revision,
+        found: &Found,
+    ) -> Result<bool> {
+        let (options, own) = (self.options, &found.own);
+        if options.accept.as_ref() == Some(&found.code)
+            || options.cluster_id.is_some() && !found.has_cluster_id
+        {
+            return Ok(false);
+        }
+        let has_last_change = self.has_last_change(member, revision, found).await?;
+        let writer =
+            backup::Writer { lineage: &identity.lineage, owner: options.owner, revision, has_last_change };
+        let (mut decision, mut continues) = (backup::admit(&found.branches, &writer), true);
+        if let Some(problem) = found.key_problem.as_ref().filter(|_| decision.is_ok()) {
+            // Unreadable data cannot be compared, so the retention must not delete it.
+            report(format_args!("{problem}; continuing in a new folder"));
+            return Ok(false);
+        }
+        // An old disk has the same lineage, and an empty etcd has its old ID, so only the keys can reveal them.
+        if decision.is_ok() && has_last_change.is_none() && own.last() > Revision(1) {
+            match self.has_saved_keys(member, own.clone(), identity.is_etcd).await {
+                Ok(Some(true)) => {}
+                Ok(Some(false)) => decision = Err(Refusal::Disputed),
+                Ok(None) => continues = !identity.is_etcd,
+                Err(error) if identity.is_etcd => return Err(error),
+                // The lineage is right, so a range that is too expensive must not stop the backup for ever.
+                Err(error) => report(format_args!("cannot compare the keys with the backup: {error:#}")),
             }
         }
-        if *first <= base.revision.next() {
-            break;
+        let Err(refusal) = decision else { return Ok(continues) };
+        if matches!(refusal, Refusal::WentBack | Refusal::Disputed) {
+            // The comparison proves nothing if another cluster has answered it.
+            self.ask(member, ANSWER_LIMIT, async |member| cluster::revision_of(member, identity.id()).await)
+                .await?;
+            let (folder, mark) = (own.folder, Name::Disputed(own.written()));
+            if !own.names().any(|name| name == mark)
+                && let Err(error) = self.with_store(move |store| store.mark(folder, mark)).await
+            {
+                report(format_args!("{error:#}"));
+            }
         }
+        self.progress.borrow_mut().is_refused = true;
+        let problem = match refusal {
+            Refusal::Foreign => {
+                format!("is the backup of another cluster: it has no ancestor of lineage {}", identity.id())
+            }
+            Refusal::Succeeded(heir) => {
+                format!("has the data of lineage {heir}, which has replaced this cluster")
+            }
+            Refusal::WentBack | Refusal::Disputed => format!(
+                "has revision {}, but the cluster has gone back in time or has started empty",
+                own.last()
+            ),
+        };
+        let remedy = if options.for_member {
+            "restore the backup with --restore-from, or choose another --backup-to".to_owned()
+        } else {
+            format!(
+                "restore the backup, choose another --to, or add --accept {} if the cluster has the wanted data",
+                found.code
+            )
+        };
+        Err(Refused(refusal, format!("{} {problem}; {remedy}", self.store.location)).into())
     }
-    Ok(missing.is_empty())
+
+    /// Whether the newest keys from before the end of the backup are in its last state. `None` if there is nothing to
+    /// compare.
+    async fn has_saved_keys(
+        &self,
+        member: &Channel,
+        history: History,
+        is_etcd: bool,
+    ) -> Result<Option<bool>> {
+        let (last, mut keys) = (history.last(), Vec::new());
+        for (target, max_mod_revision) in [(SortTarget::Create, 0), (SortTarget::Mod, last.0)] {
+            let request = RangeRequest {
+                max_create_revision: last.0,
+                max_mod_revision,
+                sort_target: target as i32,
+                sort_order: SortOrder::Descend as i32,
+                limit: COMPARED_KEYS,
+                ..every_key()
+            };
+            let found = self
+                .ask(member, READ_LIMIT, async |member| reader(member).range(request.clone()).await)
+                .await?;
+            keys.append(&mut found.into_inner().kvs);
+        }
+        let Some(&snapshot) = history.snapshots.last().filter(|_| is_etcd || !keys.is_empty()) else {
+            return Ok(None);
+        };
+        let compared = self.with_store(move |store| {
+            store.check_snapshot(history.folder, snapshot)?;
+            let (mut agrees, mut lasting) = (vec![false; keys.len()], BTreeSet::<u64>::new());
+            // The last row of a key decides. A deletion has no create revision.
+            let mut compare = |row: &[u8]| {
+                let saved = KeyValueRef::decode(row).unwrap_or_default();
+                for (kv, agrees) in keys.iter().zip(&mut agrees).filter(|(kv, _)| kv.key == saved.key) {
+                    let is_equal = kv.mod_revision == saved.modified.0 && kv.value == saved.value;
+                    *agrees = kv.create_revision == saved.create.0 && (is_equal || kv.mod_revision > last.0);
+                }
+                if keys.is_empty() && saved.create.0 > 0 && saved.lease.0 == 0 {
+                    lasting.insert(xxh3_64(saved.key));
+                } else {
+                    lasting.remove(&xxh3_64(saved.key));
+                }
+            };
+            let reader = Reader { store: Arc::clone(store), history };
+            reader.database(snapshot)?.changes(&mut |_, row| {
+                compare(row);
+                Ok(())
+            })?;
+            let reached = reader.replay(&snapshot.base, last, |rows| {
+                rows.iter().for_each(|(_, row)| compare(row));
+                Ok(())
+            })?;
+            reached.damage.map_or(Ok(()), Err)?;
+            // Keys with leases may all have expired, but the loss of all other keys needs a person.
+            Ok(if keys.is_empty() {
+                (!lasting.is_empty()).then_some(false)
+            } else {
+                Some(!agrees.contains(&false))
+            })
+        });
+        Ok(damage_of(compared.await)?.ok().flatten())
+    }
 }

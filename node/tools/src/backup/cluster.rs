@@ -1,125 +1,216 @@
-//! Asks the cluster what it has now. Only members of one cluster count: a member that has restarted without its
-//! data may have founded another one.
+//! Reads the present state of a member. The cluster behind an address may change, so each read ends with a check of the
+//! lineage.
 
-use super::Backup;
+use super::recorder::digest;
 use crate::{
-    backup::directory::Unversioned,
-    client::{ANSWER_LIMIT, Channel, leases, member_status, reader, requests::only},
+    client::{
+        ANSWER_LIMIT, Channel, Client, leases, member_status, reader,
+        requests::{every_key, only},
+        watch::rows_by_revision,
+    },
     output::report,
 };
-use anyhow::{Result, bail};
-use futures::future::join_all;
-use quorate_core::types::{ClusterId, Revision};
-use quorate_web::proto::quoratepb::{V2RowsRequest, backup_client::BackupClient};
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use futures::{StreamExt as _, future::join_all, stream};
+use quorate_core::{
+    cluster::lineage::Lineage,
+    types::{ClusterId, LeaseId, LineageId, Revision},
+};
+use quorate_web::proto::{
+    etcdserverpb::{
+        MemberListRequest, RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+        cluster_client::ClusterClient, watch_client::WatchClient, watch_request::RequestUnion,
+    },
+    mvccpb::Event,
+    quoratepb::{ContentRequest, backup_client::BackupClient},
+};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use tonic::{Code, Status};
+use tokio::time::timeout;
+use tonic::{Code, Request, Status, Streaming, metadata::MetadataValue};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The cluster at one moment.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Seen {
+/// etcd needs a request for each TTL. Each sample reads this many known ones again, because an ID can be used again.
+const REREAD_LEASES: usize = 128;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Identity {
+    /// For etcd, the ID of the cluster stands in for that of the lineage.
+    pub lineage: Lineage,
     pub cluster: ClusterId,
-    pub revision: Revision,
-    /// See [`quorate_etcd::Base::status`].
-    pub status: u64,
+    pub is_etcd: bool,
 }
 
-impl Backup<'_> {
-    /// Takes the id of the cluster from the members that answer, unless it is known. Without any answer, the
-    /// first later one counts.
-    ///
-    /// # Errors
-    /// The members belong to different clusters.
-    pub(super) async fn identify_cluster(&self) -> Result<()> {
-        if self.cluster.get().is_some() || self.client.members().len() == 1 {
-            return Ok(());
+/// The content that changes without a revision.
+#[derive(Clone, Debug, Default)]
+pub struct Unversioned {
+    /// See [`quorate_etcd::Base::status`].
+    pub status: u64,
+    /// See [`quorate_etcd::users_and_alarms`]. Empty for etcd.
+    pub users: Bytes,
+    /// TTLs in seconds.
+    pub leases: BTreeMap<LeaseId, i64>,
+    pub v2_index: u64,
+    pub v2_rows: std::rc::Rc<BTreeMap<Bytes, Bytes>>,
+}
+
+impl Identity {
+    pub fn id(&self) -> LineageId {
+        self.lineage.id.unwrap_or_default()
+    }
+}
+
+/// Fails if the members that answer belong to different clusters.
+pub async fn require_one(client: &Client) -> Result<()> {
+    let ask = async |(_, member): &(String, Channel)| {
+        let (found, _) = timeout(ANSWER_LIMIT, client.ask_member(member, identify)).await.ok()?.ok()?;
+        Some(format!("{} with lineage {}", found.cluster, found.id()))
+    };
+    let found: BTreeSet<_> = join_all(client.members().iter().map(ask)).await.into_iter().flatten().collect();
+    ensure!(
+        found.len() <= 1,
+        "the members in --endpoints belong to different clusters ({}): choose one with --cluster-id, or list only its members",
+        Vec::from_iter(found).join(", ")
+    );
+    Ok(())
+}
+
+/// Also returns the revision with all acknowledged writes. Afterwards, this member has applied them.
+pub async fn identify(member: Channel) -> Result<(Identity, Revision), Status> {
+    let header = reader(member.clone()).range(only("\0")).await?.into_inner().header.unwrap_or_default();
+    let request = ContentRequest { only_lineage: true, ..ContentRequest::default() };
+    let read = async {
+        let mut responses = BackupClient::new(member).content(request).await?.into_inner();
+        let head = responses.message().await?;
+        responses.trailers().await.map(|_| head.unwrap_or_default())
+    };
+    let (lineage, is_etcd) = match read.await {
+        Err(status) if status.code() == Code::Unimplemented => {
+            (Lineage { id: Some(LineageId(header.cluster_id)), ..Lineage::default() }, true)
         }
-        let ask = async |(_, member): &(String, Channel)| {
-            Some(ClusterId(self.client.status(member, ANSWER_LIMIT).await?.header?.cluster_id))
-        };
-        let found: BTreeSet<_> =
-            join_all(self.client.members().iter().map(ask)).await.into_iter().flatten().collect();
-        if found.len() > 1 {
-            let ids: Vec<String> = found.iter().map(ToString::to_string).collect();
-            bail!(
-                "the members in --endpoints belong to different clusters ({}): choose one with --cluster-id",
-                ids.join(", ")
-            );
-        }
-        self.cluster.set(found.first().copied());
-        Ok(())
+        head => (serde_json::from_slice(&head?.lineage).unwrap_or_default(), false),
+    };
+    lineage.id.ok_or_else(|| Status::unavailable("the member has no lineage yet"))?;
+    Ok((Identity { lineage, cluster: ClusterId(header.cluster_id), is_etcd }, Revision(header.revision)))
+}
+
+/// As [`identify`], but a member of another lineage counts as unavailable.
+pub async fn revision_of(member: Channel, lineage: LineageId) -> Result<Revision, Status> {
+    let (found, revision) = identify(member).await?;
+    let other = || Status::unavailable(format!("the member has lineage {} instead of {lineage}", found.id()));
+    (found.id() == lineage).then_some(revision).ok_or_else(other)
+}
+
+/// See [`quorate_etcd::Base::status`].
+pub async fn status(client: &Client, member: Channel) -> Result<u64, Status> {
+    let (is_enabled, auth_revision) = client.auth_status(member.clone()).await?;
+    let auth = (is_enabled, auth_revision.ok());
+    let errors = member_status(member).await?.errors;
+    // Builds of etcd differ in their spaces.
+    let alarms: BTreeSet<_> =
+        errors.iter().filter(|error| error.contains("alarm:")).map(|alarm| alarm.replace(' ', "")).collect();
+    Ok(xxh3_64(format!("{auth:?} {alarms:?}").as_bytes()))
+}
+
+/// Whether the cluster has several voters.
+pub async fn has_peers(member: Channel) -> Result<bool, Status> {
+    let listed = ClusterClient::new(member).member_list(MemberListRequest::default()).await?.into_inner();
+    Ok(listed.members.iter().filter(|member| !member.is_learner).count() > 1)
+}
+
+/// `round` rises with each call.
+pub async fn unversioned(
+    member: Channel,
+    is_etcd: bool,
+    known: &Unversioned,
+    status: u64,
+    round: usize,
+) -> Result<Unversioned, Status> {
+    let mut found = Unversioned { status, ..known.clone() };
+    if is_etcd {
+        let rounds = known.leases.len() / REREAD_LEASES + 1;
+        found.leases.retain(|id, _| xxh3_64(&id.0.to_le_bytes()) as usize % rounds != round % rounds);
+        found.leases = leases(&member, &found.leases).await?;
+        return Ok(found);
+    }
+    let with_users = status != known.status;
+    let request = ContentRequest { known_index: known.v2_index, only_lineage: false, with_users };
+    let mut pieces =
+        BackupClient::new(member).max_decoding_message_size(usize::MAX).content(request).await?.into_inner();
+    let (head, mut v2_rows) = (pieces.message().await?.unwrap_or_default(), BTreeMap::new());
+    found.leases.clear();
+    while let Some(piece) = pieces.message().await? {
+        found.leases.extend(piece.leases.into_iter().map(|lease| (LeaseId(lease.id), lease.ttl)));
+        v2_rows.extend(piece.rows.into_iter().map(|row| (row.key, row.value)));
+    }
+    if with_users {
+        found.users = head.users_and_alarms;
+    }
+    if head.index != known.v2_index {
+        (found.v2_index, found.v2_rows) = (head.index, v2_rows.into());
+    }
+    Ok(found)
+}
+
+/// A watch of all keys. It ends with its connection, so all its changes come from one process.
+pub struct Watch(Streaming<WatchResponse>);
+
+impl Watch {
+    pub async fn open(member: Channel, from: Revision) -> Result<Self, Status> {
+        let RangeRequest { key, range_end, .. } = every_key();
+        let create =
+            WatchCreateRequest { key, range_end, start_revision: from.0, ..WatchCreateRequest::default() };
+        let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let mut request = Request::new(stream::iter([create]).chain(stream::pending()));
+        // A member without a leader then returns an error instead of sending nothing.
+        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        Ok(Self(
+            WatchClient::new(member).max_decoding_message_size(usize::MAX).watch(request).await?.into_inner(),
+        ))
     }
 
-    /// The revision with all acknowledged writes. Afterwards, this member has applied them.
-    ///
-    /// # Errors
-    /// [`Code::Unavailable`] for a member of another cluster, so that the client asks the next one.
-    pub(super) async fn newest_revision(&self, member: Channel) -> Result<(ClusterId, Revision), Status> {
-        let header = reader(member).range(only("\0")).await?.into_inner().header.unwrap_or_default();
-        let found = ClusterId(header.cluster_id);
-        let wanted = self.cluster.get().unwrap_or(found);
-        self.cluster.set(Some(wanted));
-        if found != wanted {
-            return Err(Status::unavailable(format!(
-                "cluster ID mismatch: the member belongs to cluster {found}, but this is a backup of cluster \
-                 {wanted}. If the new cluster has the wanted data, add --cluster-id {found}"
-            )));
-        }
-        Ok((found, Revision(header.revision)))
-    }
-
-    /// As [`Self::newest_revision`], with the users, roles and alarms at this revision or later.
-    pub(super) async fn look(&self, member: Channel) -> Result<Seen, Status> {
-        let (cluster, revision) = self.newest_revision(member.clone()).await?;
-        let (is_enabled, auth_revision) = self.client.auth_status(member.clone()).await?;
-        let auth = (is_enabled, auth_revision.ok());
-        let errors = member_status(member).await?.errors;
-        // Builds of etcd differ in their spaces.
-        let alarms: BTreeSet<_> = errors
-            .iter()
-            .filter(|error| error.contains("alarm:"))
-            .map(|alarm| alarm.replace(' ', ""))
-            .collect();
-        Ok(Seen { cluster, revision, status: xxh3_64(format!("{auth:?} {alarms:?}").as_bytes()) })
-    }
-
-    /// Reads the leases and the v2 tree, and then the revision. An unchanged tree is returned without its rows.
-    pub(super) async fn unversioned(
-        &self,
-        member: Channel,
-        known: &Unversioned,
-    ) -> Result<(Unversioned, Revision), Status> {
-        self.newest_revision(member.clone()).await?;
-        let leases = leases(&member, &known.leases).await?;
-        let mut found = Unversioned { leases, v2_index: known.v2_index, v2_rows: BTreeMap::new() };
-        let mut backups = BackupClient::new(member.clone()).max_decoding_message_size(usize::MAX);
-        let read = async {
-            let mut pieces =
-                backups.v2_rows(V2RowsRequest { known_index: known.v2_index }).await?.into_inner();
-            while let Some(piece) = pieces.message().await? {
-                found.v2_index = piece.index;
-                found.v2_rows.extend(piece.rows.into_iter().map(|row| (row.key, row.value)));
+    /// The changes of one or more whole revisions.
+    pub async fn next(&mut self) -> Result<Vec<Event>, Status> {
+        while let Some(response) = self.0.message().await? {
+            if response.compact_revision > 0 {
+                return Err(Status::aborted("the next revision to watch has been compacted"));
+            } else if response.canceled {
+                return Err(Status::unavailable(response.cancel_reason));
+            } else if !response.events.is_empty() {
+                return Ok(response.events);
             }
-            Ok(())
-        };
-        // etcd lacks this RPC.
-        read.await.or_else(
-            |status: Status| if status.code() == Code::Unimplemented { Ok(()) } else { Err(status) },
-        )?;
-        Ok((found, self.newest_revision(member).await?.1))
+        }
+        Err(Status::unavailable("the watch has ended"))
     }
+}
 
-    pub(super) async fn warn_of_missing_content(&self, member: &Channel) {
-        if let Ok(Ok((_, Err(reason)))) =
-            tokio::time::timeout(ANSWER_LIMIT, self.client.auth_status(member.clone())).await
-        {
-            report(format_args!("{reason:#}. This backup saves them only with each snapshot"));
-        }
-        let version = self.client.status(member, ANSWER_LIMIT).await.map(|status| status.version);
-        if let Some(reason) = self.client.v2_data_of_etcd(version.as_slice()).await {
-            report(format_args!(
-                "{reason}. This backup lacks them: also keep a copy of etcd's data directory"
-            ));
-        }
+/// Whether the member has all changes after a revision.
+pub async fn has_history(member: Channel, after: Revision) -> Result<bool, Status> {
+    match reader(member).range(RangeRequest { revision: after.0, ..only("\0") }).await {
+        Err(status) if status.code() == Code::OutOfRange => Ok(false),
+        read => read.map(|_| true),
+    }
+}
+
+/// The digest of the changes of a revision. `None` if it has none, or if a compaction may have deleted some.
+pub async fn digest_at(member: Channel, revision: Revision) -> Result<Option<u64>, Status> {
+    let is_whole = async || has_history(member.clone(), Revision(revision.0 - 1)).await;
+    if revision <= Revision(1) || !is_whole().await? {
+        return Ok(None);
+    }
+    let mut watch = Watch::open(member.clone(), revision).await?;
+    let events = timeout(ANSWER_LIMIT, watch.next()).await.unwrap_or(Ok(Vec::new()))?;
+    let found = rows_by_revision(&events).next().filter(|(found, _)| *found == revision);
+    Ok(if is_whole().await? { found.map(|(_, rows)| digest(&rows)) } else { None })
+}
+
+pub async fn warn_of_missing_content(client: &Client, member: &Channel) {
+    if let Ok(Ok((_, Err(reason)))) = timeout(ANSWER_LIMIT, client.auth_status(member.clone())).await {
+        report(format_args!("{reason:#}. This backup saves them only with each snapshot"));
+    }
+    let version = client.status(member, ANSWER_LIMIT).await.map(|status| status.version);
+    if let Some(reason) = client.v2_data_of_etcd(version.as_slice()).await {
+        report(format_args!("{reason}. This backup lacks them: also keep a copy of etcd's data directory"));
     }
 }

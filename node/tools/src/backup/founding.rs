@@ -1,62 +1,134 @@
 //! `--restore-from`: the first data of a member that founds a cluster. The id of the cluster follows from the
 //! restore point, so members with different data reject each other.
 
-use super::{
-    bucket::Bucket,
-    directory::{BackupDir, History, Moment, Point, Source},
-    working_copy::{DOWNLOAD, WorkingCopy, block_on},
-};
+use super::{history::History, moment::Moment, place::Place, selection, source::Source, store::Store};
 use crate::new_member;
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use quorate_config::identity::{Founding, restored_cluster_id};
-use quorate_core::types::{ClusterId, Revision};
+use quorate_core::{
+    cluster::backup::{Branch, bump_beyond, is_stale, was_restored},
+    command::AlarmKind,
+    types::{ClusterId, Revision},
+};
 use quorate_etcd::Destination;
 use quorate_node::{import::LogToContinue, startup::restore::Request};
+use std::{path::Path, sync::Arc, thread, time::Duration};
 
-/// Writes the newest data of a backup to the empty data directory of a member, and returns its revision.
+/// A running backup writes about once a second. After this time without a write, it counts as ended.
+const QUIET_TIME: Duration = Duration::from_secs(3);
+
+/// Writes the data of a backup to the empty data directory of a member. Returns its revision, and warnings.
 ///
 /// # Errors
-/// The backup is missing, damaged or still growing, or the running members have other data.
-pub fn restore_founder(request: &Request<'_>) -> Result<Revision> {
+/// The backup is missing, damaged, stale or still growing, or the running members have other data.
+pub fn restore_founder(request: &Request<'_>) -> Result<(Revision, Vec<String>)> {
     let &Request { location, settings, directory, founding, running } = request;
-    if running.is_none() && founding.members.len() > 1 {
-        let quiet = match Bucket::at(location)? {
-            Some(bucket) => block_on(|| bucket.quiet_head()).map(drop),
-            None => BackupDir::require_unused(location),
-        };
-        quiet.context("all members need the same data, so the backup must be readable and stopped")?;
+    let mut target = Vec::new();
+    // This listing comes first, so that a growing source is not older than itself.
+    if let Some(to) = settings.backup_to.as_deref().filter(|_| running.is_none()) {
+        let listed = list(request, to.as_ref()).and_then(|(store, histories)| store.branches(&histories));
+        target = listed.context("cannot check whether --backup-to has newer data")?;
     }
-    // Members that have started earlier may have continued the backup already.
-    let is_source =
-        |history: &&History| history.bases.last().is_some_and(|base| Some(base.cluster) != running);
-    let copy = WorkingCopy::since(location, directory.root().join(DOWNLOAD), |histories| {
-        Some(histories.iter().rfind(is_source)?.bases.last()?.time)
-    })?;
-    let root = copy.as_ref().map_or(location, |copy| copy.root.as_path());
-    let histories = History::all(root, settings.backup_encryption_key_file.as_deref())?;
-    let history = histories.iter().rfind(is_source).context("the backup has no complete snapshot")?;
-    let source = Source::among(root, std::slice::from_ref(history), Moment::Newest)?;
-    let point = source.point.context("the backup has no restore point")?;
+    let (mut source, branches) = if Place::is_at(location) {
+        open_backup(request)?
+    } else {
+        ensure!(
+            settings.restore_at.is_none(),
+            "--restore-at needs a directory or a bucket: remove this flag"
+        );
+        (Source::file(location, false)?, Vec::new())
+    };
     ensure!(
-        !source.has_old_users,
-        "users, roles or alarms may have changed at the end of the backup, which has not saved them. To restore \
-         with the earlier ones, run `quorate snapshot restore --at {point}` for each member"
+        !is_stale(&source.branch, &target, Some(founding.cluster)),
+        "--backup-to={0} has newer or different data: set --restore-from={0} without --restore-at. To go back on \
+         purpose, choose a new --backup-to",
+        settings.backup_to.as_deref().unwrap_or_default()
     );
-    let cluster = cluster_id(founding.cluster, point);
+    if settings.restore_at.is_some() && settings.backup_to.is_none() && running.is_none() {
+        ensure!(
+            !was_restored(&source.branch, source.revision(), &branches, Some(founding.cluster)),
+            "the backup has newer data from an earlier restore of this moment: remove --restore-at. To go back on \
+             purpose, set a new --backup-to, or use `quorate snapshot restore`"
+        );
+    }
+    let bump_revision = bump_beyond(&branches, source.revision(), settings.restore_bump_revision);
+    let content = source.point.map_or(0, |point| point.snapshot.0);
+    let revision = Revision(source.revision().0.saturating_add(bump_revision));
+    let cluster = restored_cluster_id(ClusterId(founding.cluster.0 ^ content), revision);
     ensure!(
         running.is_none_or(|running| running == cluster),
-        "the running members have not started from the end of this backup: start this member with \
+        "the running members have not started from this moment of the backup: start this member with \
          --initial-cluster-state=existing"
     );
-    let bump_revision = settings.restore_bump_revision;
+    let mut warnings = std::mem::take(&mut source.avoided);
+    if source.has_old_users {
+        warnings.push("the backup may lack the last change of users, roles or alarms: check them, and whether authentication is enabled".into());
+    }
+    if source.state.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
+        warnings.push("the saved cluster had the alarm CORRUPT: check the restored data".into());
+    }
+    // Alarms are about the old members. The new ones raise them again if they must.
+    source.state.alarms.clear();
     // The members stay without names until they run, so that a late one differs from one that lost its disk.
+    let (forks, mark_compacted) = (source.forks(), bump_revision > 0);
     let destination =
-        Destination { bump_revision, mark_compacted: bump_revision > 0, ..new_member::destination(founding) };
+        Destination { forks, bump_revision, mark_compacted, ..new_member::destination(founding) };
     let log = LogToContinue::empty(Founding { cluster, ..founding.clone() }.identity());
-    Ok(source.import(directory, log, &destination, &|_| {})?.keys.revision)
+    Ok((source.import(directory, log, &destination, &|_| {})?.keys.revision, warnings))
 }
 
-/// The id of a cluster that has started from a restore point. `founded` is the id that its flags describe.
-pub(super) fn cluster_id(founded: ClusterId, point: Point) -> ClusterId {
-    restored_cluster_id(ClusterId(founded.0 ^ point.snapshot.0), point.revision)
+fn list(request: &Request<'_>, location: &Path) -> Result<(Arc<Store>, Vec<History>)> {
+    let store = Store::open(
+        location,
+        request.settings.backup_encryption_key_file.as_deref(),
+        request.directory.root(),
+    )?;
+    let mut histories = Vec::new();
+    for history in store.histories()? {
+        // Members that have started earlier may have continued the backup already.
+        if Some(store.origin(&history)?.identity.cluster) != request.running {
+            histories.push(history);
+        }
+    }
+    Ok((store, histories))
+}
+
+fn open_backup(request: &Request<'_>) -> Result<(Source, Vec<Branch>)> {
+    let (at, owner) = (request.settings.restore_at.as_deref(), Some(request.founding.cluster));
+    ensure!(
+        !at.is_some_and(|at| at.ends_with("ago")),
+        "--restore-at must be equal for all members: give a fixed time"
+    );
+    let moment = at.map_or(Ok(Moment::Newest), Moment::parse).context("--restore-at is invalid")?;
+    let (store, histories) = list(request, request.location)?;
+    let source = selection::select(&store, &histories, moment, owner);
+    let source = source.map_err(|error| anyhow!(format!("{error:#}").replace("--at ", "--restore-at ")))?;
+    // The flags may be older than the growth of the cluster, and the other members may still have its data.
+    if request.founding.members.len() == 1
+        && source.branch.belongs_to(owner)
+        && let Some(history) =
+            histories.iter().rfind(|history| Some(history.folder.lineage) == source.branch.lineage.id)
+    {
+        ensure!(
+            !store.tip(history)?.is_some_and(|tip| tip.has_peers),
+            "the saved cluster had several members, but --initial-cluster lists only one: list all members. To \
+             continue alone after the loss of the others, set another --initial-cluster-token"
+        );
+    }
+    // A copy with the flags of a running cluster would supersede it. Several members would restore different data.
+    let needs_quiet = source.branch.belongs_to(owner) || at.is_none() && request.founding.members.len() > 1;
+    if needs_quiet && request.running.is_none() {
+        thread::sleep(QUIET_TIME);
+        let has_grown = |now: &Branch| {
+            now.lineage.id == source.branch.lineage.id
+                && now.began == source.branch.began
+                && now.written > source.branch.written
+        };
+        ensure!(
+            !store.branches(&store.histories()?)?.iter().any(has_grown),
+            "a running cluster still writes to this backup: stop it. For a drill, set another \
+             --initial-cluster-token and --restore-at"
+        );
+    }
+    Ok((source, store.branches(&histories)?))
 }

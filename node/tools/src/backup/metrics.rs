@@ -1,6 +1,6 @@
 //! The state of a backup, for monitoring.
 
-use crate::{backup::directory::History, output::replace};
+use crate::{backup::history::History, output::replace};
 use anyhow::Result;
 use prometheus_client::{
     encoding::text::encode,
@@ -19,9 +19,8 @@ pub(super) enum Task {
     Snapshots,
     Verification,
     Metrics,
-    Keys,
     Uploads,
-    Deletions,
+    Upkeep,
 }
 
 /// Times are `None` until the first success.
@@ -34,21 +33,21 @@ pub(super) struct Progress {
     errors: u64,
     /// The last error of each task that has not succeeded since.
     failing: BTreeMap<Task, String>,
-    /// Whether the newest snapshot has failed a trial restore.
+    /// Whether the newest moment needs a new snapshot, because an object is missing or wrong.
     pub is_wrong: bool,
-    /// [`quorate_etcd::Base::status`] at the last check of the cluster.
-    pub status: Option<u64>,
+    pub has_failed_trial: bool,
+    pub is_refused: bool,
+    /// Whether this process has had a session.
+    pub is_admitted: bool,
 }
 
 impl Progress {
-    /// Continues with the times that the directory contains.
-    pub fn of(histories: &[History]) -> Self {
-        let bases = || histories.iter().flat_map(|history| &history.bases);
-        Self {
-            snapshot: bases().map(|base| base.time).max(),
-            verified: bases().filter_map(|base| base.verified).max(),
-            ..Self::default()
-        }
+    /// Continues with the times that a history contains.
+    pub fn resume(&mut self, history: &History, saved: Option<WallMs>) {
+        self.current = self.current.or(saved);
+        self.snapshot = history.snapshots.last().map(|snapshot| snapshot.base.time);
+        self.verified = history.snapshots.iter().filter_map(|snapshot| history.verified(snapshot)).max();
+        (self.is_admitted, self.is_refused) = (true, false);
     }
 
     /// Returns whether the error is new.
@@ -64,13 +63,14 @@ impl Progress {
 
     pub fn write(&self, path: &Path) -> Result<()> {
         let mut metrics = Registry::default();
-        let [times @ .., failing] = GAUGES;
+        let [times @ .., failing, refused] = GAUGES;
         for ((name, help), time) in times.into_iter().zip([self.current, self.snapshot, self.verified]) {
             let seconds = time.map_or(0.0, |time| time.0 as f64 / 1_000.0);
             metrics.register(name, help, ConstGauge::new(seconds));
         }
         metrics.register("quorate_backup_errors", "Failed attempts", ConstCounter::new(self.errors));
         metrics.register(failing.0, failing.1, ConstGauge::new(self.failing.len() as i64));
+        metrics.register(refused.0, refused.1, ConstGauge::new(i64::from(self.is_refused)));
         let mut text = String::new();
         encode(&mut text, &metrics)?;
         // The collector usually runs as another user.
@@ -99,6 +99,7 @@ mod tests {
             "quorate_backup_verified_timestamp_seconds 0.0",
             "quorate_backup_errors_total 2",
             "quorate_backup_failing 1",
+            "quorate_backup_refused 0",
         ] {
             assert!(text.lines().any(|found| found == line), "{line} is not in {text}");
         }

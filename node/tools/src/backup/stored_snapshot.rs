@@ -1,62 +1,122 @@
-//! A snapshot that stays in its bucket. Each piece is downloaded when it is first read.
+//! A snapshot that stays in its place. Each part is downloaded when it is read.
 
-use super::bucket::{Bucket, Piece, PieceId};
-use anyhow::Result;
-use quorate_etcd::{Database, EtcdState, FileBytes};
-use quorate_node::storage::encryption::{FileKey, sealed_file};
-use std::{cell::RefCell, collections::BTreeSet, fs::File, io, os::unix::fs::FileExt as _, path::Path};
-use tokio::{runtime::Handle, task::spawn_blocking};
+use super::{
+    name::{Folder, Snapshot},
+    store::Store,
+};
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
+use quorate_config::bucket_limits::{PIECE_BYTES, PIECES_AT_ONCE};
+use quorate_etcd::FileBytes;
+use quorate_node::storage::{
+    encryption::{DataKey, sealed_file},
+    error::failed,
+};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, VecDeque},
+    fs::{self, File},
+    os::unix::fs::FileExt as _,
+    sync::Arc,
+};
 
-/// Reads everything except the keys, which fill most pieces. `folder` is for a temporary file.
-pub(super) async fn state(
-    bucket: Bucket,
-    pieces: Vec<Piece>,
-    key: FileKey,
-    folder: &Path,
-) -> Result<EtcdState> {
-    let (file, file_bytes) =
-        (tempfile::tempfile_in(folder)?, pieces.iter().map(|piece| piece.bytes).sum::<u64>());
-    let snapshot = StoredSnapshot { bucket, pieces, key, file, file_bytes, fetched: RefCell::default() };
-    Ok(spawn_blocking(move || EtcdState::read(&Database::open(snapshot)?)).await??)
+#[derive(Debug)]
+pub struct StoredSnapshot {
+    store: Arc<Store>,
+    folder: Folder,
+    snapshot: Snapshot,
+    tail: Bytes,
+    /// At most [`PIECES_AT_ONCE`] parts; the last used one is last.
+    cached: RefCell<VecDeque<(u64, Bytes)>>,
+    spool: Option<RefCell<Spool>>,
 }
 
-struct StoredSnapshot {
-    bucket: Bucket,
-    pieces: Vec<Piece>,
-    key: FileKey,
-    /// Has holes in place of the pieces that are not in `fetched`.
+/// The pages of etcd have no order, so its parts are kept in a temporary file, encrypted with a temporary key.
+#[derive(Debug)]
+struct Spool {
     file: File,
-    file_bytes: u64,
-    fetched: RefCell<BTreeSet<PieceId>>,
+    key: DataKey,
+    /// The offset and the length of each part.
+    parts: BTreeMap<u64, (u64, u64)>,
 }
 
 impl StoredSnapshot {
-    fn fill(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let (mut start, end) = (0_u64, offset.saturating_add(buffer.len() as u64));
-        for piece in &self.pieces {
-            if start < end && offset < start + piece.bytes && !self.fetched.borrow().contains(&piece.id) {
-                let bytes = Handle::current().block_on(self.bucket.get(*piece)).map_err(io::Error::other)?;
-                self.file.write_all_at(&bytes, start)?;
-                self.fetched.borrow_mut().insert(piece.id);
-            }
-            start += piece.bytes;
+    /// `tail` is the data of the last object.
+    pub fn new(
+        store: &Arc<Store>,
+        folder: Folder,
+        snapshot: Snapshot,
+        tail: Bytes,
+        is_etcd: bool,
+    ) -> Result<Self> {
+        let mut spool = None;
+        if is_etcd && snapshot.parts > PIECES_AT_ONCE as u64 {
+            let file =
+                fs::create_dir_all(&store.work_dir).and_then(|()| tempfile::tempfile_in(&store.work_dir));
+            let file = file.map_err(failed("create a file in", &store.work_dir))?;
+            spool = Some(
+                Spool { file, key: DataKey::new(&quorate_node::random()), parts: BTreeMap::new() }.into(),
+            );
         }
-        self.file.read_exact_at(buffer, offset)
+        Ok(Self { store: Arc::clone(store), folder, snapshot, tail, cached: RefCell::default(), spool })
+    }
+
+    fn download(&self, number: u64) -> Result<Bytes> {
+        let data = self.store.read(self.folder, self.snapshot.object(number))?.data;
+        ensure!(data.len() == PIECE_BYTES, "part {number} of the snapshot has {} bytes", data.len());
+        Ok(data)
+    }
+
+    fn read_part(&self, number: u64, start: usize, bytes: usize) -> Result<Bytes> {
+        if number == self.snapshot.parts {
+            return Ok(self.tail.slice(start..start + bytes));
+        }
+        if let Some(spool) = &self.spool {
+            let Spool { file, key, parts } = &mut *spool.borrow_mut();
+            if !parts.contains_key(&number) {
+                let sealed = sealed_file::seal(key, 0, &self.download(number)?);
+                let offset = (parts.len() * sealed.len()) as u64;
+                file.write_all_at(&sealed, offset)
+                    .map_err(failed("write a file in", &self.store.work_dir))?;
+                parts.insert(number, (offset, sealed.len() as u64));
+            }
+            let (offset, length) = parts[&number];
+            let read = sealed_file::read(
+                key,
+                |buffer, at| file.read_exact_at(buffer, offset + at),
+                length,
+                start as u64,
+                bytes,
+            );
+            return Ok(read.context("cannot read a temporary file")?.into());
+        }
+        let mut cached = self.cached.borrow_mut();
+        let known = cached.iter().position(|(known, _)| *known == number).and_then(|at| cached.remove(at));
+        let part = known.map_or_else(|| self.download(number), |(_, part)| Ok(part))?;
+        if cached.len() == PIECES_AT_ONCE {
+            cached.pop_front();
+        }
+        cached.push_back((number, part.clone()));
+        Ok(part.slice(start..start + bytes))
     }
 }
 
 impl FileBytes for StoredSnapshot {
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, String> {
-        let read = if let Some(key) = &self.key {
-            sealed_file::read(key, |buffer, at| self.fill(buffer, at), self.file_bytes, offset, bytes)
-        } else {
-            let mut read = vec![0_u8; bytes];
-            self.fill(&mut read, offset).map(|()| read)
-        };
-        read.map_err(|error| error.to_string())
+        if offset.saturating_add(bytes as u64) > self.bytes() {
+            return Err("the snapshot is too short".into());
+        }
+        let mut read = Vec::with_capacity(bytes);
+        while read.len() < bytes {
+            let at = offset + read.len() as u64;
+            let (number, start) = (at / PIECE_BYTES as u64, (at % PIECE_BYTES as u64) as usize);
+            let part = self.read_part(number, start, (bytes - read.len()).min(PIECE_BYTES - start));
+            read.extend_from_slice(&part.map_err(|error| format!("{error:#}"))?);
+        }
+        Ok(read)
     }
 
     fn bytes(&self) -> u64 {
-        if self.key.is_some() { sealed_file::plain_bytes(self.file_bytes) } else { self.file_bytes }
+        self.snapshot.parts * PIECE_BYTES as u64 + self.tail.len() as u64
     }
 }

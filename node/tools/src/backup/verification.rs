@@ -1,18 +1,23 @@
 //! Restores the backup on trial, and compares the result with the cluster.
 
-use super::{Backup, PAUSE, metrics::Task, say};
-use crate::{
-    backup::directory::{History, Moment, Point, Source},
-    backup::working_copy::{DOWNLOAD, WorkingCopy},
-    client::Channel,
+use super::{
+    Backup, PAUSE, cluster,
+    history::History,
+    metrics::Task,
+    moment::Moment,
+    name::{Folder, Name},
+    say,
+    selection::select,
+    source::Source,
 };
-use anyhow::{Result, anyhow, bail, ensure};
+use crate::client::Channel;
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use quorate_core::{
     machine::{Machine, MachineLimits, MachineSettings},
     types::{ClusterId, Incarnation, LogId, LogIndex, MemberId, Revision, Term, entry::Configuration},
     wal::Identity,
 };
-use quorate_etcd::{Base, Destination, hash_of_etcd};
+use quorate_etcd::{Destination, hash_of_empty_etcd, hash_of_etcd};
 use quorate_node::{
     clock::Clock,
     import::{self, LogToContinue, Unfinished},
@@ -21,8 +26,9 @@ use quorate_web::proto::etcdserverpb::{
     HashKvRequest, HashKvResponse, maintenance_client::MaintenanceClient,
 };
 use std::{path::Path, time::Duration};
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 use tonic::Response;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The cluster reads all its data for the hash.
 const HASH_LIMIT: Duration = Duration::from_secs(600);
@@ -38,28 +44,21 @@ impl Backup<'_> {
         loop {
             sleep(pause).await;
             let verified = self.progress.borrow().verified;
-            let age = verified.map(|time| Clock.now().wall.0.saturating_sub(time.0));
+            let age = verified.map(|time| Clock.now().wall.0.abs_diff(time.0));
             let is_due = age.is_none_or(|age| u128::from(age) >= interval.as_millis());
-            let Some(history) = self.recorder.borrow().history() else { continue };
-            let Some(&base) = history.bases.last() else { continue };
+            let Some(folder) = self.folder.get() else { continue };
             if interval.is_zero() || !is_due {
                 pause = PAUSE;
                 continue;
             }
-            let revision = self.recorder.borrow().newest().max(base.revision);
-            let synced = self.recorder.borrow_mut().sync();
-            let result = match synced {
-                Ok(()) => self.verify(&history, base, revision).await,
-                Err(error) => Err(error),
-            };
-            match result {
-                Ok(()) => {
+            match self.verify(folder).await {
+                Ok(revision) => {
                     self.progress.borrow_mut().succeed(Task::Verification);
                     say(&format!("verified a restore of revision {revision}"));
                     pause = PAUSE;
                 }
                 Err(error) => {
-                    let error = format!("the trial restore of revision {revision} failed: {error:#}");
+                    let error = format!("the trial restore failed: {error:#}");
                     self.failed(Task::Verification, &error);
                     pause = (pause * 2).min(PAUSE_MAX);
                 }
@@ -68,64 +67,71 @@ impl Backup<'_> {
     }
 
     /// The cluster's hash of its keys at a revision, or at the newest one if it is 0.
-    async fn hash(&self, revision: Revision) -> Result<HashKvResponse> {
+    async fn hash(&self, folder: Folder, revision: Revision) -> Result<HashKvResponse> {
         let ask = async |channel: Channel| {
-            self.newest_revision(channel.clone()).await?;
+            cluster::revision_of(channel.clone(), folder.lineage).await?;
             MaintenanceClient::new(channel).hash_kv(HashKvRequest { revision: revision.0 }).await
         };
         let response = self.client.ask_within(HASH_LIMIT, ask).await;
         response.map(Response::into_inner).map_err(|status| anyhow!("HashKV: {}", status.message()))
     }
 
-    pub(super) async fn verify(&self, history: &History, mut base: Base, revision: Revision) -> Result<()> {
-        let mut expected = self.hash(revision).await?;
+    /// Returns the verified revision.
+    pub(super) async fn verify(&self, folder: Folder) -> Result<Revision> {
+        let history = self.with_store(move |store| store.history(folder)).await?;
+        let (snapshot, revision) =
+            (*history.snapshots.last().context("the backup has no snapshot")?, history.last());
+        let mut expected = self.hash(folder, revision).await?;
         let newest = expected.header.as_ref().map_or(0, |header| header.revision);
         if newest == revision.0 {
             // If this revision was compacted, the cluster has returned the hash of the data from before the
             // compaction. A request without a revision returns the hash of the present data.
-            let present = self.hash(Revision(0)).await?;
+            let present = self.hash(folder, Revision(0)).await?;
             if present.header.as_ref().is_some_and(|header| header.revision == revision.0) {
                 expected = present;
             }
         }
-        self.uploaded().await;
-        let (location, unfinished) = (self.options.to.clone(), history.trial());
-        let place = self.directory.root().join(DOWNLOAD);
-        let key_file = self.options.encryption_key_file.clone();
-        let tried = spawn_blocking(move || {
-            let point = Point { revision, snapshot: base.time };
-            let copy = WorkingCopy::of(&location, place, Some(Moment::Point(point)))?;
-            let root = copy.as_ref().map_or(&location, |copy| &copy.root);
-            let tried = try_restore(root, key_file.as_deref(), &unfinished, point, &expected);
+        let tried = self.with_store(move |store| {
+            // An older snapshot must not hide damage of this one.
+            let source =
+                select(store, &[History { snapshots: vec![snapshot], ..history }], Moment::Newest, None)?;
+            // With a fixed name, the next trial deletes the files that a crash has left.
+            let name = format!("quorate-trial-{:x}", xxh3_64(store.location.as_bytes()));
+            let unfinished = Unfinished::within(&store.work_dir, None, &name);
+            let tried = try_restore(source, store.key_file.as_deref(), &unfinished, &expected);
             unfinished.remove()?;
             tried
         });
-        let tried = tried.await?;
-        // A new snapshot replaces a wrong or damaged one.
-        self.progress.borrow_mut().is_wrong = tried.is_err();
+        let tried = tried.await;
+        // A new snapshot replaces a wrong or damaged one. If the next trial fails, too, the cause is elsewhere.
+        let has_failed = std::mem::replace(&mut self.progress.borrow_mut().has_failed_trial, tried.is_err());
+        self.progress.borrow_mut().is_wrong |= tried.is_err() && !has_failed;
         tried?;
-        base.verified = Some(Clock.now().wall);
-        history.describe(&base)?;
-        self.progress.borrow_mut().verified = base.verified;
-        Ok(())
+        let time = Clock.now().wall;
+        self.with_store(move |store| {
+            store.mark(folder, Name::Verified { snapshot: snapshot.base.time, time })
+        })
+        .await?;
+        self.progress.borrow_mut().verified = Some(time);
+        Ok(revision)
     }
 }
 
 /// Restores a revision like `quorate snapshot restore`, opens the state like a member, and compares its hash.
 fn try_restore(
-    root: &Path,
+    source: Source,
     key_file: Option<&Path>,
     unfinished: &Unfinished,
-    point @ Point { revision, .. }: Point,
     expected: &HashKvResponse,
 ) -> Result<()> {
-    let source = Source::backup(root, key_file, Moment::Point(point))?;
+    let revision = source.revision();
     let directory = unfinished.create(key_file)?;
     let to = Destination {
         applied: LogId { term: Term(1), index: LogIndex(1) },
         configuration: Configuration { voters: [MEMBER].into(), ..Configuration::default() },
         attributes: [].into(),
         removed: [].into(),
+        forks: Vec::new(),
         bump_revision: 0,
         mark_compacted: false,
     };
@@ -151,7 +157,8 @@ fn try_restore(
     // The cluster may be etcd or Quorate, which compute different hashes, so both are accepted.
     ensure!(
         hash_of_etcd(&view, compacted, restored.keys.placeholder).map_err(read)? == expected.hash
-            || view.hash_of_quorate(compacted).map_err(read)? == expected.hash,
+            || view.hash_of_quorate(compacted).map_err(read)? == expected.hash
+            || hash_of_empty_etcd(&view, compacted).map_err(read)? == expected.hash,
         "the restored data differs from that of the cluster (HashKV at revision {revision}): compare the \
          members with `quorate endpoint hashkv --cluster`"
     );

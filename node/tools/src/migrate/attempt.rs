@@ -7,12 +7,12 @@ use super::{
     live_copy::LiveCopy,
 };
 use crate::{
-    backup::directory::{ChangeReader, ChangeWriter},
     client::{
         newest_revision,
         requests::every_key,
         watch::{follow_revisions, rows_by_revision},
     },
+    migrate::changes::{ChangeReader, ChangeWriter},
     snapshot::save,
 };
 use anyhow::{Result, bail};

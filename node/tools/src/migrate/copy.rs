@@ -1,6 +1,6 @@
 //! The thread that writes the data of the new member: first the base snapshot, then the later changes.
 
-use crate::{backup::directory::ChangeReader, new_member::NewMember};
+use crate::{migrate::changes::ChangeReader, new_member::NewMember};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use quorate_core::types::Revision;
 use quorate_etcd::{Database, EtcdState, HistoryRecord, ImportedKeys, KeyHash};

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result};
 use quorate_config::memory::MemoryBudget;
 use quorate_core::{
     cluster::{
+        lineage,
         start::{self, LogFound, Place, Severity, StateFound, outlook},
         survivors,
     },
@@ -225,6 +226,7 @@ fn describe_segments(segments: &[(SegmentId, PathBuf)]) -> LogReport {
 fn describe_log(log: &Recovered, stored: Option<&StoreSummary>, report: &mut Report) {
     let end = log.planner.end();
     report.cluster_id = log.identity.cluster.to_string();
+    report.lineage = lineage::of_data(log, None).map(|id| id.to_string()).unwrap_or_default();
     report.member_id = log.identity.member.to_string();
     report.log = LogReport {
         first_index: log.base.index.next().0,

@@ -3,7 +3,7 @@
 use quorate_core::{
     cluster::{start::Severity, survivors::Survivor},
     consensus::Configuration,
-    types::{ClusterId, LogId, LogIndex, MemberId, Term},
+    types::{ClusterId, LineageId, LogId, LogIndex, MemberId, Term},
 };
 use quorate_node::import::etcd_data::MemberReport;
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,8 @@ pub struct Report {
     /// "quorate" or "etcd".
     pub format: String,
     pub cluster_id: String,
+    /// In hexadecimal. Empty for data of etcd, and until the cluster has drawn its lineage.
+    pub lineage: String,
     pub member_id: String,
     pub name: String,
     pub is_encrypted: bool,
@@ -94,6 +96,7 @@ impl Report {
         };
         Some(Survivor {
             cluster: ClusterId(id(&self.cluster_id)?),
+            lineage: u64::from_str_radix(&self.lineage, 16).ok().map(LineageId),
             member: MemberId(id(&self.member_id)?),
             log_end: LogId { term: Term(self.log.last_term), index: LogIndex(self.log.last_index) },
             committed: LogIndex(self.log.committed_index),

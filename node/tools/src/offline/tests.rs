@@ -39,6 +39,7 @@ fn import_keys(root: &Path) -> PathBuf {
         configuration: bootstrap_entries(&founding().members).1,
         attributes: [].into(),
         removed: [].into(),
+        forks: Vec::new(),
         bump_revision: 0,
         mark_compacted: false,
     };

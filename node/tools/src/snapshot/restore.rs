@@ -1,8 +1,13 @@
 //! Creates a data directory from a snapshot. The directory gets its final name only when it is complete.
 
 use crate::{
-    backup::directory::{ENDED_LEASE_TTL_S, Moment, RestoredFrom, Source, show_time},
-    backup::working_copy::{DOWNLOAD, WorkingCopy},
+    backup::{
+        moment::{Moment, show_time},
+        place::Place,
+        selection,
+        source::{ENDED_LEASE_TTL_S, RestoredFrom, Source},
+        store::Store,
+    },
     new_member::{self, NewMember},
     output::report,
 };
@@ -62,15 +67,15 @@ pub fn run(options: &Options) -> Result<()> {
     let mut member = NewMember::new(&options.member)?;
     let path = options.file.display();
     let moment = options.at.unwrap_or(Moment::Newest);
-    let copy = WorkingCopy::of(&options.file, member.data_dir.join(DOWNLOAD), Some(moment))?;
-    let root = copy.as_ref().map_or(&options.file, |copy| &copy.root);
-    let source = if root.is_dir() {
-        let key_file = options.member.encryption_key_file.as_deref();
-        Source::backup(root, key_file, moment)?
+    let source = if Place::is_at(&options.file) {
+        let store =
+            Store::open(&options.file, options.member.encryption_key_file.as_deref(), &member.data_dir)?;
+        // The default flags describe many clusters, so they must not choose among branches.
+        selection::select(&store, &store.histories()?, moment, None)?
     } else if options.at.is_some() {
         bail!("--at needs a directory of `quorate backup`, but {path} is a file");
     } else {
-        Source::file(&options.file, None, options.skip_hash_check)?
+        Source::file(&options.file, options.skip_hash_check)?
     };
 
     let revision = Revision(source.revision().0.saturating_add(options.bump_revision));
@@ -78,6 +83,7 @@ pub fn run(options: &Options) -> Result<()> {
     let destination = Destination {
         bump_revision: options.bump_revision,
         mark_compacted: options.mark_compacted,
+        forks: source.forks(),
         ..member.destination()
     };
     let point = source.point;
@@ -89,6 +95,10 @@ pub fn run(options: &Options) -> Result<()> {
              Authentication may have been enabled. To restore with the earlier ones, use --at {point}"
         );
     }
+    source
+        .avoided
+        .iter()
+        .for_each(|damage| report(format_args!("{damage}; restoring from another snapshot")));
     let bar = ProgressBar::new(source.bytes());
     bar.set_style(ProgressStyle::with_template("restoring {bar:40} {bytes} of {total_bytes}")?);
     let write = || {

@@ -115,6 +115,26 @@ pub async fn receive(
     progress: &dyn Fn(u64, u64),
 ) -> Result<String> {
     let failed = quorate_node::storage::error::failed("write", path);
+    let (mut file, mut written) = (fs::File::create(path).map_err(failed)?, 0);
+    let write = async |plain: &[u8]| {
+        let sealed = key.as_ref().map(|key| sealed_file::seal(key, written, plain));
+        written += plain.len() as u64;
+        Ok(file.write_all(sealed.as_deref().unwrap_or(plain)).map_err(failed)?)
+    };
+    let version = stream(client, member, etcd_release, write, progress).await?;
+    // Other tasks of the command continue in the meantime.
+    spawn_blocking(move || file.sync_all()).await?.map_err(failed)?;
+    Ok(version)
+}
+
+/// As [`receive`], but passes the file to `write`, in multiples of [`BLOCK_BYTES`] except at the end.
+pub async fn stream(
+    client: &Client,
+    member: &Channel,
+    etcd_release: Option<&str>,
+    mut write: impl AsyncFnMut(&[u8]) -> Result<()>,
+    progress: &dyn Fn(u64, u64),
+) -> Result<String> {
     let request = async |channel| {
         let mut request = Request::new(SnapshotRequest {});
         if let Some(release) = etcd_release.and_then(|release| release.parse().ok()) {
@@ -123,14 +143,8 @@ pub async fn receive(
         Ok::<_, Status>(MaintenanceClient::new(channel).snapshot(request).await?.into_inner())
     };
     let mut messages = client.ask_member(member, request).await?;
-    let mut file = fs::File::create(path).map_err(failed)?;
     let (mut digest, mut tail, mut version) = (digest::Context::new(&SHA256), Vec::new(), String::new());
-    let (mut received, mut written) = (0, 0);
-    let mut write = |plain: &[u8]| {
-        let sealed = key.as_ref().map(|key| sealed_file::seal(key, written, plain));
-        written += plain.len() as u64;
-        file.write_all(sealed.as_deref().unwrap_or(plain)).map_err(failed)
-    };
+    let mut received = 0;
     while let Some(message) = messages.message().await? {
         received += message.blob.len() as u64;
         progress(received, message.remaining_bytes);
@@ -138,17 +152,15 @@ pub async fn receive(
         // The last bytes may be the digest.
         tail.extend_from_slice(&message.blob);
         let content = tail.len().saturating_sub(DIGEST_BYTES) / BLOCK_BYTES * BLOCK_BYTES;
-        write(&tail[..content])?;
+        write(&tail[..content]).await?;
         digest.update(&tail[..content]);
         tail.drain(..content);
     }
-    write(&tail)?;
+    write(&tail).await?;
     let (content, stored) = tail.split_at(tail.len().saturating_sub(DIGEST_BYTES));
     digest.update(content);
     import::compare_digests(stored, digest.finish().as_ref())
         .map_err(|error| anyhow!("the member did not send a complete snapshot: {error}; save it again"))?;
-    // Other tasks of the command continue in the meantime.
-    spawn_blocking(move || file.sync_all()).await?.map_err(failed)?;
     Ok(version)
 }
 

@@ -5,7 +5,7 @@ use super::{
     spans::Contents,
 };
 use crate::{
-    backup::working_copy::{DOWNLOAD, WorkingCopy},
+    backup::{place::Place, store::Store},
     etcdctl::page::Format,
     output::{etcd_size, print},
 };
@@ -26,11 +26,14 @@ pub struct Options {
 }
 
 pub fn run(options: &Options, format: Format) -> Result<()> {
-    let place = std::env::temp_dir().join(format!("{DOWNLOAD}-{}", std::process::id()));
-    let copy = WorkingCopy::of(&options.file, place, None)?;
-    let root = copy.as_ref().map_or(&options.file, |copy| &copy.root);
-    if root.is_dir() {
-        let contents = Contents::read(root, options.encryption_key_file.as_deref())?;
+    if Place::is_at(&options.file) {
+        let store =
+            Store::open(&options.file, options.encryption_key_file.as_deref(), &std::env::temp_dir())?;
+        let contents = Contents::read(&store)?;
+        ensure!(
+            options.file.is_dir() || !contents.spans.is_empty() || !contents.damage.is_empty(),
+            store.no_backup()
+        );
         print(&match format {
             Format::Json => format!("{}\n", contents.json()),
             _ => contents.table(),

@@ -2,6 +2,7 @@
 
 use super::event::LogStep;
 use crate::checks::ensure::ensure;
+use quorate_core::cluster::admission::Dismissal;
 use quorate_core::member::{LogEffect, LogInput, MemberEvent, ToStateHalf};
 use quorate_core::types::LogIndex;
 
@@ -26,6 +27,9 @@ impl Notices {
         }
         match step.input {
             Some(LogInput::Removed) => self.is_removed = true,
+            Some(LogInput::Dismissed(Dismissal::LeftBehind(kept))) => {
+                self.is_removed |= step.after.last <= *kept
+            }
             None => {
                 let is_removed = self.is_removed || (step.removed.contains(&own) && !members.contains(own));
                 let is_due = is_removed && !step.after.leads && !self.has_stopped;

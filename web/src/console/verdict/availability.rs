@@ -168,6 +168,12 @@ pub(in crate::console) fn explain_alarm(kind: AlarmKind) -> (&'static str, &'sta
             "Enlarge the disks, or delete keys and run `quorate compaction` with the newest revision. The leader \
              clears the alarm once a majority has room.",
         ),
+        AlarmKind::Superseded => (
+            "This cluster has gone back in time: another cluster or the backup has newer data. It serves no writes.",
+            "Read the logs of the members for the place of that data. Save a snapshot, and add these members to the \
+             other cluster, or restore the backup. To keep this data instead, stop the other cluster or choose a new \
+             `--backup-to`, and run `quorate alarm disarm`.",
+        ),
         AlarmKind::Corrupt => (
             "The states of the members differ, and no majority agrees on one. The cluster serves no writes.",
             "Compare the members with `quorate endpoint hashkv --cluster`. Replace each damaged member, or \

@@ -12,7 +12,7 @@ const QUOTA_WARNING: f64 = 0.8;
 const QUOTA_CRITICAL: f64 = 0.95;
 
 pub(super) fn quota(evidence: &Evidence<'_>) -> Option<Finding> {
-    if evidence.alarms.iter().any(|alarm| alarm.kind != AlarmKind::Corrupt) {
+    if evidence.alarms.iter().any(|alarm| alarm.kind.public() != AlarmKind::Corrupt) {
         return None;
     }
     let share = |report: &Report| report.db_bytes as f64 / report.quota_bytes as f64;

@@ -45,6 +45,10 @@ pub(super) enum Kind {
     Overload,
     SlowRequests,
     Certificate,
+    BackupBehind,
+    BackupRefused,
+    Restored,
+    Replaced,
 }
 
 impl Finding {
@@ -69,6 +73,10 @@ impl Finding {
             Kind::Overload => "Overload",
             Kind::SlowRequests => "Slow requests",
             Kind::Certificate => "Certificate expires",
+            Kind::BackupBehind => "Backup behind",
+            Kind::BackupRefused => "Backup refused",
+            Kind::Restored => "Recently restored",
+            Kind::Replaced => "Member replaced",
         };
         let level =
             if matches!(kind, Kind::NoLeader | Kind::Alarm) { Level::Critical } else { Level::Warning };

@@ -6,7 +6,7 @@ use crate::{
     observations::{
         json::HexId,
         reports::{Gathered, Report},
-        symptoms::{ExpiringCertificate, Symptoms},
+        symptoms::{BackupHealth, ExpiringCertificate, Symptoms},
     },
 };
 use quorate_core::{
@@ -190,4 +190,23 @@ fn a_verdict_names_clients_only_to_root() {
         let text = format!("{:?}", case.verdict());
         assert_eq!([text.contains("user bob"), text.contains("user eve")], [is_root; 2]);
     }
+}
+
+#[test]
+fn the_verdict_includes_backups_restores_and_replacements() {
+    let kinds = |behind_ms, is_refused, age_ms| {
+        let case = busy().with(&[2], |report| {
+            report.symptoms.backup = Some(BackupHealth { behind_ms, is_refused, failing_ms: 0 });
+            report.symptoms.restored = Some((age_ms, 7));
+            report.symptoms.replaced = Some((age_ms, "m3".into()));
+        });
+        Vec::from_iter(case.verdict().findings.iter().map(|found| found.kind))
+    };
+    assert_eq!(kinds(2_000, false, 3_600_000), []);
+    assert_eq!(kinds(30_000, false, 3_600_000), [Kind::BackupBehind]);
+    assert_eq!(kinds(0, true, 5_000), [Kind::BackupRefused, Kind::Restored, Kind::Replaced]);
+    let failing = busy().with(&[2], |report| {
+        report.symptoms.backup = Some(BackupHealth { failing_ms: 900_000, ..BackupHealth::default() });
+    });
+    assert_eq!(failing.verdict().findings[0].kind, Kind::BackupBehind);
 }

@@ -1,14 +1,12 @@
-//! Files with changes. After a crash, the last record may be incomplete. The next process then starts a new
-//! file, which begins with the revision after the last complete record.
+//! The temporary file with the changes that arrive during a migration. It is read while it grows.
 
-use super::failed;
 use anyhow::{Result, anyhow};
-use quorate_core::{storage::codec::FrameError, types::Revision, wal::Cipher as _};
+use quorate_core::{storage::codec::FrameError, wal::Cipher as _};
 use quorate_etcd::HistoryRecord;
-use quorate_node::storage::{durable, encryption::FileKey};
+use quorate_node::storage::{encryption::FileKey, error::failed};
 use std::{
     fs::File,
-    io::{self, BufReader, Read as _, Seek as _, SeekFrom},
+    io::{BufReader, Read as _, Seek as _, SeekFrom},
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
 };
@@ -75,21 +73,10 @@ impl ChangeReader {
         }
     }
 
-    /// Continues the file after the records that were read, and deletes the rest.
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub fn into_writer(self) -> Result<ChangeWriter> {
-        let Self { path, key, offset, .. } = self;
-        let file = File::options().write(true).open(&path).map_err(failed("open", &path))?;
-        file.set_len(offset).and_then(|()| file.sync_all()).map_err(failed("write", &path))?;
-        Ok(ChangeWriter { file, path, key, length: offset, waiting: Vec::new() })
-    }
-
     /// Whether the rest of the file is an interrupted write. After a power failure, it may end with zeros.
     fn is_cut(&mut self, error: FrameError) -> Result<bool> {
         // A short record means that the end of the file was reached. Reading further could find records that
-        // a running backup has appended since.
+        // the writer has appended since.
         if !matches!(error, FrameError::Short { .. }) {
             self.fill(usize::MAX)?;
         }
@@ -122,13 +109,12 @@ pub struct ChangeWriter {
 }
 
 impl ChangeWriter {
-    /// Creates the file for changes from a revision on. A file without complete records is replaced.
+    /// Creates or replaces the file.
     ///
     /// # Errors
     /// The disk fails.
     pub fn create(path: &Path, key: FileKey) -> Result<Self> {
         let file = File::create(path).map_err(failed("create", path))?;
-        durable::sync_name(path).map_err(failed("sync the directory of", path))?;
         Ok(Self { file, path: path.to_owned(), key, length: 0, waiting: Vec::new() })
     }
 
@@ -140,29 +126,10 @@ impl ChangeWriter {
         HistoryRecord::Sealed(sealed.into()).encode(&mut self.waiting);
     }
 
-    #[must_use]
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Bytes that are not on stable storage yet.
-    #[must_use]
-    pub const fn waiting_bytes(&self) -> usize {
-        self.waiting.len()
-    }
-
     /// Length of the file.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.length
-    }
-
-    /// Writes and syncs all records. After an error they are kept, and the next call writes them again.
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub fn sync(&mut self) -> Result<()> {
-        self.write_then(File::sync_data)
     }
 
     /// Writes all records, for a file that need not survive a crash.
@@ -170,14 +137,10 @@ impl ChangeWriter {
     /// # Errors
     /// The disk fails.
     pub fn write(&mut self) -> Result<()> {
-        self.write_then(|_| Ok(()))
-    }
-
-    fn write_then(&mut self, finish: fn(&File) -> io::Result<()>) -> Result<()> {
         if self.waiting.is_empty() {
             return Ok(());
         }
-        let written = self.file.write_all_at(&self.waiting, self.length).and_then(|()| finish(&self.file));
+        let written = self.file.write_all_at(&self.waiting, self.length);
         written.map_err(failed("write", &self.path))?;
         self.length += self.waiting.len() as u64;
         self.waiting.clear();
@@ -185,15 +148,10 @@ impl ChangeWriter {
     }
 }
 
-/// The files that may have changes after a revision.
-pub(super) fn files_after(changes: &[(Revision, PathBuf)], revision: Revision) -> &[(Revision, PathBuf)] {
-    &changes[changes.iter().rposition(|(first, _)| *first <= revision.next()).unwrap_or(0)..]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::types::WallMs;
+    use quorate_core::types::{Revision, WallMs};
     use quorate_etcd::Confirmation;
     use std::fs;
 

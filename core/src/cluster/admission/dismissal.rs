@@ -1,0 +1,49 @@
+//! The evidence with which a member tells a process with data to stop. The hello behind it may be outdated, so the
+//! process checks the evidence against its own log.
+
+use crate::types::{LogId, MemberId};
+use alloc::{format, string::String};
+use serde::{Deserialize, Serialize};
+
+/// Append-only: the variant numbers are on the wire.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Dismissal {
+    /// The member has acknowledged this entry.
+    OldCopy(LogId),
+    /// Another process of the member had the same or a later incarnation, and may have voted.
+    OldIncarnation,
+    /// An older process of the member still answers.
+    Cloned,
+    /// A survivor has continued alone, with a log that ended at this entry.
+    LeftBehind(LogId),
+}
+
+impl Dismissal {
+    /// The error of the process that stops, with the next step.
+    #[must_use]
+    pub fn explain(self, member: MemberId) -> String {
+        let old_copy = |evidence: &str| {
+            format!(
+                "member {member} runs on an old copy of its data directory: {evidence}. Restore the newest data \
+                 directory, or run `quorate member remove {member}` and `quorate member add`, and start the \
+                 member with an empty data directory (and an empty --wal-dir)"
+            )
+        };
+        match self {
+            Self::OldCopy(entry) => {
+                old_copy(&format!("it has acknowledged entry {}, which is missing", entry.index))
+            }
+            Self::OldIncarnation => old_copy("the cluster has seen a later start of this member"),
+            Self::Cloned => format!(
+                "another process is already connected as member {member}. Never start a copy of a data directory: \
+                 run `quorate member add`, and start the new member with an empty one"
+            ),
+            Self::LeftBehind(end) => format!(
+                "member {member} was left behind: another member has continued alone from entry {}, and may lack \
+                 later writes. To keep them, run `quorate snapshot save FILE --data-dir DIRECTORY`. Then add this \
+                 member again, with an empty data directory (and an empty --wal-dir)",
+                end.index
+            ),
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! Keeps the folder of a session small and whole: deletes old objects, merges small ones, and follows the master key.
+
+use super::{
+    PAUSE,
+    history::History,
+    metrics::Task,
+    name::{Name, Segment, Snapshot},
+    session::Session,
+    store::{Body, Store, Writer, damage_of},
+};
+use anyhow::{Result, bail, ensure};
+use quorate_config::bucket_limits::{MERGE_DELAY, PIECE_BYTES};
+use quorate_core::{
+    cluster::backup::{self, Refusal},
+    types::{Revision, WallMs},
+};
+use quorate_etcd::{Base, first_kept};
+use quorate_node::clock::Clock;
+use std::{cmp::Reverse, collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
+
+const INTERVAL: Duration = Duration::from_secs(15);
+const MINUTE_MS: u64 = 60_000;
+const HOUR_MS: u64 = 60 * MINUTE_MS;
+/// Unfinished snapshots that stay: an old and a new leader may both be writing one.
+const UNFINISHED_MAX: usize = 2;
+
+impl Session<'_> {
+    /// Fails if the cluster has a successor. The next admission then reports it.
+    pub(super) async fn upkeep_regularly(&self) -> Result<Infallible> {
+        let (mut next, mut seen) = (Instant::now(), None);
+        loop {
+            sleep(PAUSE).await;
+            let master = self.backup.store.masters().ok().flatten().map(|masters| masters.first().1);
+            let now = Some((master, self.snapshot.get()));
+            if now == seen && Instant::now() < next {
+                continue;
+            }
+            (next, seen) = (Instant::now() + INTERVAL, now);
+            let checked = match self.upkeep().await {
+                Ok(Some(own)) => Box::pin(self.check_folder(&own)).await,
+                Ok(None) => bail!("a successor of this cluster writes to {}", self.backup.store.location),
+                Err(error) => Err(error),
+            };
+            match checked {
+                Ok(()) => drop(self.backup.progress.borrow_mut().succeed(Task::Upkeep)),
+                Err(error) => self.backup.failed(Task::Upkeep, &format!("{error:#}")),
+            }
+        }
+    }
+
+    /// Reports a copy of the cluster, and times in the future. Neither ends the session: a new admission could raise
+    /// the alarm in the original cluster instead of the copy.
+    async fn check_folder(&self, own: &History) -> Result<()> {
+        let (backup, folder, run) = (self.backup, self.writer.folder, self.recorder.borrow().run);
+        let others = own.changes.iter().filter(|other| other.run != run && other.until > self.compared.get());
+        if let Some(other) = others.max_by_key(|other| other.until).copied() {
+            let read = backup.with_store(move |store| damage_of(store.segment(folder, other))).await?;
+            if let Some((changed, saved)) = read.ok().and_then(|body| body.tip.change)
+                && (changed > self.revision().await?
+                    || backup.digest_at(&self.member, changed).await?.is_some_and(|digest| digest != saved))
+            {
+                self.has_rival.set(true);
+            }
+            self.compared.set(other.until);
+        }
+        let place = backup.store.show(folder);
+        ensure!(
+            !self.has_rival.get(),
+            "a copy of this cluster has saved different changes in {place}, so no old data is deleted: stop the \
+             copy, and choose a new place for the backup"
+        );
+        ensure!(
+            own.written().0 <= Clock.now().wall.0 + HOUR_MS,
+            "{place} has times in the future, which delay the retention and prevent restores by time: correct the \
+             clock. If it is right, choose a new place for the backup"
+        );
+        Ok(())
+    }
+
+    /// The start of the retention. A clock that jumps during the session moves it by at most an hour.
+    fn cutoff(&self, now: WallMs) -> WallMs {
+        let (wall, instant) = self.began;
+        let latest = wall.0 + instant.elapsed().as_secs() * 1_000 + HOUR_MS;
+        let retention = u64::try_from(self.backup.options.retention.as_millis()).unwrap_or(u64::MAX);
+        WallMs(now.0.min(latest).saturating_sub(retention))
+    }
+
+    /// Returns the listing of the folder, or `None` if the cluster has a successor.
+    pub(super) async fn upkeep(&self) -> Result<Option<History>> {
+        let (options, writer, snapshot) =
+            (self.backup.options, Arc::clone(&self.writer), self.snapshot.get());
+        let (now, owner, verifies) = (Clock.now().wall, options.owner, !options.verify_interval.is_zero());
+        let (cutoff, has_rival) = (self.cutoff(now), self.has_rival.get());
+        let listed = self.backup.with_store(move |store| {
+            let (own, mut others): (Vec<_>, Vec<_>) =
+                store.folders()?.into_iter().partition(|history| history.folder == writer.folder);
+            others.retain(|history| history.written().0 > 0);
+            let lineage = &writer.origin.identity.lineage;
+            let asking =
+                backup::Writer { lineage, owner, revision: Revision(i64::MAX), has_last_change: None };
+            if let Err(Refusal::Succeeded(_)) = backup::admit(&store.branches(&others)?, &asking) {
+                return Ok(None);
+            }
+            let mut own = own.into_iter().next().unwrap_or_default();
+            // On a full disk, the deletions must still run.
+            let keys = store.store_keys(&writer);
+            let expired = if has_rival { Vec::new() } else { expired(&own, cutoff, verifies, now) };
+            expired.iter().try_for_each(|name| store.delete(&writer, *name))?;
+            if !expired.is_empty() {
+                own = store.history(writer.folder)?;
+            }
+            let is_intact = merge(store, &writer, &own, now)?;
+            keys.map(|()| Some((is_intact && own.is_whole(), own)))
+        });
+        let Some((is_whole, own)) = listed.await? else { return Ok(None) };
+        if !is_whole && snapshot.is_some() && snapshot == self.snapshot.get() {
+            self.backup.failed(
+                Task::Snapshots,
+                "objects of the backup are missing or damaged; saving a new snapshot",
+            );
+            self.backup.progress.borrow_mut().is_wrong = true;
+        }
+        Ok(Some(own))
+    }
+}
+
+/// The objects that no restore of a time since `cutoff` needs, snapshots first. The newest verified snapshot stays.
+/// Unless the backup `verifies`, all snapshots count as verified.
+pub(super) fn expired(history: &History, cutoff: WallMs, verifies: bool, now: WallMs) -> Vec<Name> {
+    let complete = history.snapshots.iter().filter(|snapshot| history.has_all_parts(snapshot));
+    let bases: Vec<Base> = complete
+        .map(|found| Base {
+            verified: if verifies { history.verified(found) } else { Some(now) },
+            ..found.base
+        })
+        .collect();
+    let kept = bases.get(first_kept(&bases, cutoff)).copied().unwrap_or_default();
+    let samples: BTreeSet<_> = history.samples_since(kept.time).collect();
+    let is_old =
+        |snapshot: &Snapshot| snapshot.base.time < kept.time && snapshot.base.revision <= kept.revision;
+    let staying: BTreeSet<_> = history
+        .snapshots
+        .iter()
+        .filter(|snapshot| !is_old(snapshot))
+        .map(|snapshot| snapshot.base.time)
+        .collect();
+    let begun: BTreeSet<_> = history
+        .names()
+        .filter_map(|name| if let Name::Part { time, .. } = name { Some(time) } else { None })
+        .collect();
+    let written = history.written();
+    let is_expired = |name: &Name| match *name {
+        Name::Snapshot(snapshot) => is_old(&snapshot),
+        Name::Part { time, .. } if staying.contains(&time) => false,
+        Name::Part { time, .. } => time < kept.time || begun.range(time..).nth(UNFINISHED_MAX).is_some(),
+        Name::Segment(segment) if segment.has_samples => !samples.contains(&segment),
+        Name::Segment(segment) => segment.until < kept.time && segment.last_revision() <= kept.revision,
+        Name::Verified { snapshot, .. } => snapshot < kept.time,
+        Name::Disputed(stamp) => stamp < written,
+        Name::Unfinished(time, _) => time.0 + HOUR_MS < now.0,
+        Name::Key { .. } => false,
+    };
+    let mut expired: Vec<Name> = history.names().filter(is_expired).collect();
+    expired.sort_by_key(|name| !matches!(name, Name::Snapshot(_)));
+    expired
+}
+
+/// Merges the consecutive segments of each past minute and hour. `false` if one after the newest snapshot is damaged.
+pub(super) fn merge(store: &Store, writer: &Writer, history: &History, now: WallMs) -> Result<bool> {
+    let settled = now.0.saturating_sub(MERGE_DELAY.as_secs() * 1_000);
+    let written = history.written().0;
+    let period = |segment: &Segment| {
+        // Times that are ahead of the clock advance by about a millisecond each second.
+        let (lengths, settled) = if segment.from.0 > now.0 + HOUR_MS {
+            ([HOUR_MS / 1_000, MINUTE_MS / 1_000], written.saturating_sub(MERGE_DELAY.as_secs()))
+        } else {
+            ([HOUR_MS, MINUTE_MS], settled)
+        };
+        lengths
+            .into_iter()
+            .map(|length| (length, segment.from.0 / length))
+            .find(|(length, number)| *number < settled / length)
+    };
+    let mut segments: Vec<_> = history
+        .objects
+        .iter()
+        .filter_map(
+            |(name, bytes)| if let Name::Segment(segment) = name { Some((*segment, *bytes)) } else { None },
+        )
+        .collect();
+    segments
+        .sort_by_key(|(segment, _)| (segment.has_samples, segment.run, segment.from, Reverse(segment.until)));
+    let mut groups: Vec<(Segment, u64, Vec<Segment>)> = Vec::new();
+    for (next, bytes) in segments.into_iter().filter(|(segment, _)| period(segment).is_some()) {
+        match groups.last_mut().filter(|(merged, ..)| merged.is_same_run(&next)) {
+            // An interrupted merge has left this source.
+            Some((merged, _, sources)) if merged.covers(&next) => sources.push(next),
+            Some((merged, size, sources))
+                if merged.last == next.after
+                    && period(merged) == period(&next)
+                    && *size + bytes <= PIECE_BYTES as u64 =>
+            {
+                (*merged, *size) =
+                    (Segment { from: merged.from, after: merged.after, ..next }, *size + bytes);
+                sources.push(next);
+            }
+            _ => groups.push((next, bytes, vec![next])),
+        }
+    }
+    let mut is_intact = true;
+    for (merged, _, sources) in groups.into_iter().filter(|(.., sources)| sources.len() > 1) {
+        if damage_of(replace(store, writer, merged, &sources))?.is_err() {
+            let listed = store.history(writer.folder)?;
+            // Another writer is merging, so `history` is outdated. The next listing shows a real loss.
+            if sources.iter().any(|source| listed.names().all(|name| name != Name::Segment(*source))) {
+                break;
+            }
+            is_intact &= history.snapshots.last().is_some_and(|newest| newest.base.time > merged.until);
+        }
+    }
+    Ok(is_intact)
+}
+
+fn replace(store: &Store, writer: &Writer, merged: Segment, sources: &[Segment]) -> Result<()> {
+    let (mut body, mut until): (Body, _) =
+        (store.read(writer.folder, Name::Segment(sources[0]))?, sources[0].until);
+    for source in sources {
+        if source.until > until {
+            let next = store.read(writer.folder, Name::Segment(*source))?;
+            body.records.extend(next.records);
+            (body.tip, until) = (next.tip, source.until);
+        }
+    }
+    if merged != sources[0] {
+        store.write(writer, Name::Segment(merged), &body)?;
+    }
+    sources
+        .iter()
+        .filter(|source| **source != merged)
+        .try_for_each(|source| store.delete(writer, Name::Segment(*source)))
+}

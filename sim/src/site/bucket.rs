@@ -1,0 +1,93 @@
+//! A model of the place of a backup. Its retention is as short as possible: a branch keeps only its newest state.
+
+use super::Checked;
+use super::machine::{BUMP, Disk, Flags, Machine, WAL, keys, seed};
+use super::process::View;
+use crate::checks::{inspection::through_snapshot, invariants::Checker};
+use crate::engine::randomness::Rng;
+use quorate_core::cluster::backup::{Branch, Refusal, Writer, admit, bump_beyond, is_stale, newest};
+use quorate_core::member::LogInput;
+use quorate_core::types::{ClusterId, LineageId, LogId, LogIndex, StateNumber};
+use quorate_core::wal::{BOOTSTRAP_TERM, Identity, Planner, Record, bootstrap_entries};
+use quorate_etcd::Destination;
+use std::{collections::BTreeMap, sync::Arc};
+
+#[derive(Default)]
+pub(super) struct Bucket {
+    branches: Vec<Branch>,
+    states: BTreeMap<Option<LineageId>, Arc<View>>,
+    pub writes: u64,
+    pub is_unreachable: bool,
+}
+
+impl Bucket {
+    /// One write of the backup, if the machine leads.
+    pub fn save(&mut self, machine: &mut Machine) -> Checked {
+        let owner = machine.flags.plan().cluster;
+        let Some(process) =
+            machine.process().filter(|own| own.is_ready && own.leads() && !self.is_unreachable)
+        else {
+            return Ok(());
+        };
+        let view = Arc::clone(&process.view);
+        let (lineage, revision) = (view.lineage(), view.revision());
+        let has_last_change = self
+            .states
+            .get(&lineage.id)
+            .map(|saved| Arc::ptr_eq(saved, &view) || keys(saved).is_subset(&keys(&view)));
+        let own = self.branches.iter().position(|branch| branch.lineage.id == lineage.id);
+        if let Err(refusal) =
+            admit(&self.branches, &Writer { lineage, owner: Some(owner), revision, has_last_change })
+        {
+            if let (Refusal::WentBack, Some(own)) = (refusal, own) {
+                self.branches[own].is_disputed = true;
+            }
+            if refusal.proves_newer_data() && !process.roster().is_superseded {
+                process.inbox.push(LogInput::Superseded);
+            }
+            return Ok(());
+        }
+        if has_last_change == Some(false) {
+            return Err((Checker::LastCopy, format!("{} prunes saved keys that it lacks", machine.flags)));
+        }
+        let new = Branch { lineage: lineage.clone(), began: self.writes, ..Branch::default() };
+        let mut branch = own.map_or(new, |own| self.branches.remove(own));
+        if !branch.belongs_to(Some(owner)) {
+            branch.owners.push(owner);
+        }
+        self.writes += 1;
+        self.branches.push(Branch { last: revision, written: self.writes, is_disputed: false, ..branch });
+        self.states.insert(lineage.id, view);
+        Ok(())
+    }
+}
+
+/// The disk that `--restore-from` writes. `None` if it needs an operator.
+pub(super) fn restore(buckets: &[Bucket], flags: &Flags, rng: &mut Rng) -> Option<Disk> {
+    let (source, owner) = (&buckets[flags.restore_from?], flags.plan().cluster);
+    let [branch] = newest(&source.branches, Some(owner))[..] else { return None };
+    if flags.backup_to.is_some_and(|target| is_stale(branch, &buckets[target].branches, Some(owner))) {
+        return None;
+    }
+    let (entries, configuration) = bootstrap_entries(&flags.founders());
+    let to = Destination {
+        applied: LogId { term: BOOTSTRAP_TERM.next(), index: LogIndex(entries.len() as u64) },
+        configuration,
+        attributes: [].into(),
+        removed: [].into(),
+        forks: branch.lineage.restored_at(branch.last),
+        bump_revision: bump_beyond(&source.branches, branch.last, BUMP),
+        mark_compacted: true,
+    };
+    let view = &source.states[&branch.lineage.id];
+    let store =
+        through_snapshot(view, &to).unwrap_or_else(|failure| panic!("a restore fails: {}", failure.0));
+    let cluster = ClusterId(owner.0 + (branch.last.0 + to.bump_revision).cast_unsigned());
+    let mut log =
+        Planner::bootstrap(Identity { cluster, member: flags.founder() }, Vec::new(), WAL, seed(rng));
+    log.planner.install(to.applied, StateNumber(1));
+    log.planner.append(&Record::HardState { term: to.applied.term, vote: None });
+    let mut disk = Disk { store, keys: keys(view), ..Disk::default() };
+    disk.write(&mut log);
+    Some(disk)
+}

@@ -1,0 +1,110 @@
+//! Connections between machines. A hello goes to an address, and reaches any process that runs there.
+
+use super::machine::{Machine, Run};
+use quorate_core::cluster::admission::{AdmissionError, Channel, PeerIdentity};
+use quorate_core::consensus::Envelope;
+use quorate_core::member::LogInput;
+use quorate_core::types::Monotonic;
+use quorate_wire::hello::{Hello, PeerRejection};
+
+/// The machine at each end of a connection, with the identity that its process has sent.
+#[derive(Default)]
+pub(super) struct Links(Vec<[(usize, PeerIdentity); 2]>);
+
+impl Links {
+    fn peers_of(&self, at: usize) -> impl Iterator<Item = &(usize, PeerIdentity)> {
+        self.0.iter().filter_map(move |ends| Some(&ends[1 - ends.iter().position(|(end, _)| *end == at)?]))
+    }
+
+    /// Ends the connections of processes that have ended, or that exclude each other.
+    pub fn close(&mut self, machines: &mut [Machine]) {
+        self.0.retain(|[one, other]| {
+            let sides = [(one.0, &other.1), (other.0, &one.1)];
+            let stays = sides
+                .iter()
+                .all(|(at, peer)| machines[*at].process().is_some_and(|own| !own.roster().excludes(peer)));
+            for (at, peer) in sides.into_iter().filter(|_| !stays) {
+                if let Some(own) = machines[at].process()
+                    && own.admission.closed(peer, Channel::Control)
+                {
+                    own.addresses.disconnected(peer.member);
+                    own.inbox.push(LogInput::PeerClosed(peer.member));
+                }
+            }
+            stays
+        });
+    }
+
+    /// Sends a hello to each member to which the process has no connection.
+    pub fn dial(&mut self, machines: &mut [Machine], at: usize, now: Monotonic) {
+        self.close(machines);
+        let Some(own) = machines[at].process().filter(|own| own.log.is_open()) else { return };
+        let (from, peer_urls) = (own.identity(), own.addresses.own_urls());
+        let mut members = own.addresses.members();
+        self.peers_of(at).for_each(|(_, peer)| drop(members.remove(&peer.member)));
+        let members = Vec::from_iter(
+            members.into_iter().map(|(to, urls)| (to, Vec::from_iter(urls.into_iter().cloned()))),
+        );
+        for (to, urls) in members {
+            if let Some(other) = machines.iter().position(|machine| machine.answers_at(&urls))
+                && let Ok(ends) = machines.get_disjoint_mut([at, other])
+                && let Some(peer) = greet(
+                    ends,
+                    &Hello {
+                        from: from.clone(),
+                        to,
+                        channel: Channel::Control,
+                        peer_urls: peer_urls.clone(),
+                    },
+                    now,
+                )
+            {
+                self.0.push([(at, from.clone()), (other, peer)]);
+            }
+        }
+    }
+
+    /// Delivers the messages of a turn, and counts the turn as a ping.
+    pub fn send(&self, machines: &mut [Machine], at: usize, mut sent: Vec<Envelope>, now: Monotonic) {
+        let Some(own) = machines[at].process().map(|own| own.identity()) else { return };
+        for (other, peer) in self.peers_of(at) {
+            let receiver = machines[*other].process().expect("connections end with their process");
+            receiver.admission.heard(&own, now);
+            receiver
+                .inbox
+                .extend(sent.extract_if(.., |envelope| envelope.to == peer.member).map(LogInput::Peer));
+        }
+    }
+}
+
+/// Returns the identity of the receiver if both sides admit each other.
+fn greet([sender, receiver]: [&mut Machine; 2], hello: &Hello, now: Monotonic) -> Option<PeerIdentity> {
+    if let Run::Applying(applicant, _) = &mut receiver.run {
+        applicant.on_hello(hello.peer_urls.clone());
+    }
+    let (sender, receiver) = (sender.process()?, receiver.process().filter(|own| own.log.is_open())?);
+    let (peer, roster) = (receiver.identity(), receiver.roster());
+    let admitted = receiver.admission.check(&hello.from, &hello.peer_urls, &roster, now);
+    if matches!(admitted, Err(AdmissionError::Superseded(..))) && !roster.is_superseded {
+        receiver.inbox.push(LogInput::Superseded);
+    }
+    hello
+        .check(peer.cluster, peer.member, admitted)
+        .map_err(|rejection| sender.inbox.extend(input(rejection)))
+        .ok()?;
+    let admitted = sender.admission.check(&peer, &[], &sender.roster(), now);
+    admitted.map_err(|error| receiver.inbox.extend(input(error.into()))).ok()?;
+    sender.admission.opened(&peer, hello.channel, now);
+    receiver.admission.opened(&hello.from, hello.channel, now);
+    receiver.addresses.connected(hello.from.member, &hello.peer_urls);
+    Some(peer)
+}
+
+fn input(rejection: PeerRejection) -> Option<LogInput> {
+    match rejection {
+        PeerRejection::Rejected(_) => None,
+        PeerRejection::Banned(reason) => Some(LogInput::Banned(reason)),
+        PeerRejection::Removed => Some(LogInput::Removed),
+        PeerRejection::Dismissed(_, dismissal) => Some(LogInput::Dismissed(dismissal)),
+    }
+}

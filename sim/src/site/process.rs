@@ -1,0 +1,237 @@
+//! The process of a member. Each turn runs both halves until they rest, and the disk answers at once.
+
+use super::machine::{Disk, Flags, keys, seed};
+use super::{ELECTION_TIMEOUT, TICK};
+use crate::engine::randomness::Rng;
+use quorate_core::cluster::admission::{Addresses, Admission, Announced, OwnLog, PeerIdentity, Roster};
+use quorate_core::cluster::{auto_join::token_checksum, lineage::of_data};
+use quorate_core::command::{Command, Reply, prepare};
+use quorate_core::consensus::{Configuration, Envelope, Limits, Settings};
+use quorate_core::kv::auth::Caller;
+use quorate_core::machine::Machine;
+use quorate_core::member::{
+    self, Body, LogEffect, LogHalf, LogInput, MemberEvent, MemberReply, MemberSettings, Request, StateEffect,
+    StateHalf, StateInput, StoreDone, StoreWork, WalDone, WalWork,
+};
+use quorate_core::types::{BatchNumber, LocalRequestId, Now};
+use quorate_core::wal::Recovered;
+use quorate_testkit::MemoryStore;
+use std::{mem::take, sync::Arc};
+
+pub(super) type View = quorate_core::machine::View<MemoryStore>;
+
+/// More rounds in one turn are an endless loop.
+const ROUNDS_MAX: usize = 10_000;
+
+#[derive(derive_more::Display)]
+pub(super) enum End {
+    #[display("it was removed")]
+    Removed,
+    #[display("its data is an old copy")]
+    Outdated,
+    Error(String),
+}
+
+#[derive(Default)]
+pub(super) struct Turn {
+    pub sent: Vec<Envelope>,
+    pub has_acknowledged: bool,
+    pub end: Option<End>,
+}
+
+pub(super) struct Process {
+    pub log: LogHalf,
+    pub inbox: Vec<LogInput>,
+    pub view: Arc<View>,
+    pub admission: Admission,
+    pub addresses: Addresses,
+    pub own_log: OwnLog,
+    /// Whether it serves clients.
+    pub is_ready: bool,
+    state: StateHalf<MemoryStore>,
+    state_inbox: Vec<StateInput<MemoryStore>>,
+    identity: PeerIdentity,
+    announced: Announced,
+    received: MemoryStore,
+    persisted: BatchNumber,
+    requests: u64,
+}
+
+impl Process {
+    pub fn open(
+        mut log: Recovered,
+        machine: Machine<MemoryStore>,
+        members: Configuration,
+        flags: &Flags,
+        now: Now,
+        rng: &mut Rng,
+    ) -> Self {
+        log.learn_lineage(of_data(&log, machine.view().lineage().id));
+        let (cluster, member, incarnation) = (log.identity.cluster, log.identity.member, log.incarnation);
+        let (process, fresh) = (rng.below(u64::MAX), log.holds_only_bootstrap());
+        let (announced, own_log) =
+            (Announced::in_log(&log), OwnLog::new(member, log.planner.end(), now.monotonic));
+        let token = flags.auto_join.then(|| token_checksum(flags.token));
+        let settings = Settings {
+            member,
+            incarnation,
+            heartbeat_interval: 2 * TICK,
+            election_timeout: ELECTION_TIMEOUT,
+            pre_vote: true,
+            advance_first_election: true,
+            priority: 1,
+            strict_reconfig: true,
+            learners_max: 1,
+            seed: seed(rng),
+            limits: Limits::default(),
+        };
+        let (log, state) = member::open(settings, MemberSettings::default(), log, members, machine, now);
+        Self {
+            log,
+            inbox: Vec::new(),
+            view: state.view(),
+            admission: Admission::new(cluster, member, ELECTION_TIMEOUT).with_token(token),
+            addresses: Addresses::new(member, vec![flags.url.clone()]),
+            own_log,
+            is_ready: false,
+            state,
+            state_inbox: Vec::new(),
+            identity: PeerIdentity {
+                cluster,
+                member,
+                incarnation,
+                process,
+                fresh,
+                token,
+                ..PeerIdentity::default()
+            },
+            announced,
+            received: MemoryStore::default(),
+            persisted: BatchNumber::default(),
+            requests: 0,
+        }
+    }
+
+    pub fn roster(&self) -> Roster {
+        Roster::new(&self.view, &self.announced)
+    }
+
+    pub fn identity(&self) -> PeerIdentity {
+        PeerIdentity {
+            log_end: self.own_log.proven(),
+            lineage: self.announced.lineage.or(self.view.lineage().id),
+            is_imported: self.view.import_check().is_some(),
+            has_leader: self.log.status().leader.is_some(),
+            ..self.identity.clone()
+        }
+    }
+
+    /// Whether it has applied an entry as the leader. This replaces a linearizable read.
+    pub fn leads(&self) -> bool {
+        let status = self.log.status();
+        status.leader == Some(status.member) && self.view.applied().term == status.term
+    }
+
+    pub fn propose(&mut self, command: &Command) {
+        self.request(Body::Propose(prepare(Caller::Anonymous, command)));
+    }
+
+    pub fn request(&mut self, body: Body) {
+        self.requests += 1;
+        let local_id = LocalRequestId(self.requests);
+        self.inbox.push(LogInput::Client(Request { local_id, deadline: None, require_leader: true, body }));
+    }
+
+    pub fn turn(&mut self, now: Now, disk: &mut Disk) -> Turn {
+        let mut turn = Turn::default();
+        self.inbox.extend((self.log.deadline() <= now.monotonic).then_some(LogInput::Wake));
+        self.state_inbox.extend((self.state.deadline() <= now.monotonic).then_some(StateInput::Wake));
+        for _ in 0..ROUNDS_MAX {
+            self.run_log(now, disk, &mut turn);
+            self.run_state(now, disk, &mut turn);
+            if self.inbox.is_empty() && self.state_inbox.is_empty() && !self.state.has_committed() {
+                return turn;
+            }
+        }
+        panic!("the halves of a member never rest")
+    }
+
+    fn run_log(&mut self, now: Now, disk: &mut Disk, turn: &mut Turn) {
+        let mut effects = Vec::new();
+        take(&mut self.inbox).into_iter().for_each(|input| self.log.step(now, input, &mut effects));
+        self.log.flush(now, &mut effects);
+        for effect in effects {
+            match effect {
+                _ if turn.end.is_some() => {}
+                LogEffect::Wal(WalWork::Write { number, ops }) => {
+                    ops.iter().for_each(|op| disk.log.apply(op).expect("the disk works"));
+                    self.inbox.push(LogInput::Wal(WalDone::Durable(number)));
+                }
+                LogEffect::Wal(WalWork::Read { segment, offset, length }) => {
+                    let bytes = disk.log.read(segment, offset, length);
+                    self.inbox.push(LogInput::Wal(WalDone::Read { segment, offset, bytes }));
+                }
+                LogEffect::Send(envelope) => turn.sent.push(envelope),
+                LogEffect::State(message) => self.state_inbox.push(StateInput::Log(message)),
+                LogEffect::Connect(configuration) => self.addresses.configure(&configuration),
+                LogEffect::Event(MemberEvent::NoLongerFresh) => self.identity.fresh = false,
+                LogEffect::Event(MemberEvent::Removed) => turn.end = Some(End::Removed),
+                LogEffect::Event(MemberEvent::Outdated(_)) => turn.end = Some(End::Outdated),
+                LogEffect::Fatal(reason) => turn.end = Some(End::Error(reason)),
+                LogEffect::Wal(WalWork::Prepare { .. }) | LogEffect::Event(_) | LogEffect::Reply(..) => {}
+            }
+        }
+    }
+
+    fn run_state(&mut self, now: Now, disk: &mut Disk, turn: &mut Turn) {
+        let mut effects = Vec::new();
+        take(&mut self.state_inbox).into_iter().for_each(|input| self.state.step(now, input, &mut effects));
+        self.state.flush(now, &mut effects);
+        for effect in effects {
+            match effect {
+                StateEffect::Store(work) => {
+                    let done = self.store(work, &mut disk.store);
+                    self.state_inbox.extend(done.map(StateInput::Store));
+                }
+                StateEffect::Publish(view) => {
+                    if view.revision() != self.view.revision() {
+                        disk.keys.extend(keys(&view));
+                    }
+                    self.view = view;
+                }
+                StateEffect::Reply(_, Ok(MemberReply::Applied(Reply::Put(_))), _) => {
+                    turn.has_acknowledged = true
+                }
+                StateEffect::ReadChunk(read) => self.state_inbox.push(StateInput::ChunkRead(read.run())),
+                StateEffect::Log(message) => self.inbox.push(LogInput::State(message)),
+                StateEffect::Fatal(reason) => turn.end = Some(End::Error(reason)),
+                StateEffect::Reply(..) | StateEffect::Snapshot(_) | StateEffect::Digest(_) => {}
+            }
+        }
+    }
+
+    fn store(&mut self, work: StoreWork, store: &mut MemoryStore) -> Option<StoreDone<MemoryStore>> {
+        Some(match work {
+            StoreWork::Persist { number, batch, .. } => {
+                store.write(&batch);
+                self.persisted = number;
+                StoreDone::Persisted { number, reader: store.clone() }
+            }
+            StoreWork::Sync => StoreDone::Synced(self.persisted),
+            StoreWork::BeginState { .. } => {
+                self.received = MemoryStore::default();
+                StoreDone::StateBegun { reader: self.received.clone() }
+            }
+            StoreWork::StoreRows { batch, .. } => {
+                self.received.write(&batch);
+                StoreDone::StateStored { reader: self.received.clone() }
+            }
+            StoreWork::SyncState { .. } => StoreDone::StateStored { reader: self.received.clone() },
+            StoreWork::SwitchState { .. } => {
+                (*store, self.persisted) = (take(&mut self.received), BatchNumber::default());
+                StoreDone::Switched
+            }
+            StoreWork::Clean(_) | StoreWork::DropState { .. } => return None,
+        })
+    }
+}

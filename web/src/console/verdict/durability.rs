@@ -1,0 +1,52 @@
+//! Findings about data that is not saved, or that may have been lost.
+
+use super::{
+    evidence::Evidence,
+    finding::{Finding, Kind, duration},
+};
+
+const BEHIND_MS: u64 = 30_000;
+/// As in the alert `quorateBackupFails`.
+const FAILING_MS: u64 = 900_000;
+/// A restore or a replacement is reported for this time.
+const RECENT_MS: u64 = 3_600_000;
+
+pub(super) fn backup(evidence: &Evidence<'_>) -> Option<Finding> {
+    let leader = evidence.leader()?;
+    let (backup, names) = (evidence.report(leader)?.symptoms.backup?, evidence.names(&[leader]));
+    if backup.is_refused {
+        let cause = "The cluster has no backup: `--backup-to` has data that this cluster lacks.";
+        let next_step = "Read the log of the leader. Restore the backup with `--restore-from`, or choose a new \
+                         `--backup-to` if the cluster has the wanted data.";
+        return Some(Finding::new(Kind::BackupRefused, names, cause.into(), next_step));
+    }
+    let cause = if backup.behind_ms >= BEHIND_MS {
+        format!("The backup lacks the changes of at least {}.", duration(backup.behind_ms as f64))
+    } else if backup.failing_ms >= FAILING_MS {
+        format!("A part of the backup has failed for {}.", duration(backup.failing_ms as f64))
+    } else {
+        return None;
+    };
+    let next_step =
+        "Read the log of the leader for the cause. Until the backup works, run `quorate snapshot save`.";
+    Some(Finding::new(Kind::BackupBehind, names, cause, next_step))
+}
+
+pub(super) fn restored(evidence: &Evidence<'_>) -> Option<Finding> {
+    let (age_ms, revision) = evidence.answers().filter_map(|(_, report)| report.symptoms.restored).min()?;
+    let age = duration(age_ms as f64);
+    let cause = format!(
+        "The cluster was restored or recovered {age} ago. It lacks any earlier writes after revision {revision}."
+    );
+    let next_step = "Check whether clients have lost writes, and keep the old members stopped. This finding ends \
+                     after an hour.";
+    (age_ms < RECENT_MS).then(|| Finding::new(Kind::Restored, Vec::new(), cause, next_step))
+}
+
+pub(super) fn replaced(evidence: &Evidence<'_>) -> Option<Finding> {
+    let (age_ms, name) =
+        evidence.answers().filter_map(|(_, report)| report.symptoms.replaced.clone()).min()?;
+    let cause = format!("{name} had no usable data, and replaced itself {} ago.", duration(age_ms as f64));
+    let next_step = "Read the log of this member, and check its disk. This finding ends after an hour.";
+    (age_ms < RECENT_MS).then(|| Finding::new(Kind::Replaced, vec![name], cause, next_step))
+}
