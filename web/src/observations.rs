@@ -224,9 +224,9 @@ impl Observations {
         self.0.wal_progress.fetch_add(1, Relaxed);
     }
 
-    /// Sets the state of the backup; `None` unless this member must run it.
-    pub fn set_backup(&self, backup: Option<BackupHealth>) {
-        self.recent().backup = backup;
+    /// Sets the state of the backup. A follower with `--backup-to` sets the default.
+    pub fn set_backup(&self, backup: BackupHealth) {
+        self.recent().backup = Some(backup);
     }
 
     pub(crate) fn note_replacement(&self, name: &str) {

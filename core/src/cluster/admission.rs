@@ -123,6 +123,17 @@ pub enum AdmissionError {
 }
 
 impl AdmissionError {
+    /// Whether the rejection of a caller proves that the cluster of `roster` has gone back in time. `is_expected`: the
+    /// caller has a leader, and has asked for the id of this member.
+    #[must_use]
+    pub fn proves_newer_cluster(&self, roster: &Roster, is_expected: bool) -> bool {
+        let is_lone_survivor =
+            roster.members.len() == 1 && roster.lineage.forks.first().is_some_and(|fork| fork.log.is_some());
+        // An old disk that continues alone once more gets another cluster id than the first time.
+        matches!(self, Self::Superseded(..))
+            || matches!(self, Self::OtherCluster { .. }) && is_lone_survivor && is_expected
+    }
+
     /// Whether the process must end, because it can never be accepted with its current data.
     #[must_use]
     pub const fn is_final(&self) -> bool {
@@ -228,6 +239,7 @@ pub struct Admission {
 struct Seen {
     incarnation: Incarnation,
     process: u64,
+    lineage: Option<LineageId>,
     connections: usize,
     /// How many of them carry control messages.
     control_connections: usize,
@@ -236,7 +248,13 @@ struct Seen {
 
 impl Seen {
     fn new(peer: &PeerIdentity, now: Monotonic) -> Self {
-        Self { incarnation: peer.incarnation, process: peer.process, heard: now, ..Self::default() }
+        Self {
+            incarnation: peer.incarnation,
+            process: peer.process,
+            lineage: peer.lineage,
+            heard: now,
+            ..Self::default()
+        }
     }
 }
 
@@ -265,7 +283,11 @@ impl Admission {
         now: Monotonic,
     ) -> Result<(), AdmissionError> {
         let (member, ours, theirs) = (peer.member, self.cluster, peer.cluster);
-        let seen = self.seen.get(&member);
+        // Before this member had a lineage, it may have accepted a process of an earlier cluster with equal ids.
+        let seen = self
+            .seen
+            .get(&member)
+            .filter(|seen| [None, roster.lineage.id, peer.lineage].contains(&seen.lineage));
         let awaited = roster.awaited_at(peer_urls);
         let facts = Facts {
             cluster: self.cluster_of(peer, awaited.is_some(), roster),
@@ -321,13 +343,17 @@ impl Admission {
         let lists = |member| roster.members.iter().any(|known| known.id == member);
         // Of two clusters with the same founders, the one that has grown is probably the real one.
         let has_grown = (has_our_id || has_our_token)
-            && roster.has_only_founders
+            && (roster.has_only_founders || roster.members.len() == 1)
             && roster.has_started(self.member)
             && !lists(peer.member);
         match roster.lineage.kept_of(peer) {
             _ if is_awaited && peer.fresh && !has_our_id => Cluster::OtherAtOurAddress,
             Some(end) => Cluster::Recovered(end),
             _ if peer.has_leader && (is_ancestor || has_grown) => Cluster::Original,
+            // The other member of a pair has no leader without this one.
+            _ if has_our_id && has_grown && roster.has_only_founders && roster.members.len() == 1 => {
+                Cluster::Original
+            }
             _ if has_our_id => Cluster::Twin,
             _ => Cluster::Other,
         }

@@ -52,6 +52,8 @@ pub enum Refusal {
     WentBack,
     /// A cluster of this lineage went back, and this one cannot prove that it has the saved data.
     Disputed,
+    /// A survivor has continued alone, although the backup has later commits, up to this revision.
+    StaleSurvivor(Revision),
     /// This lineage has replaced the cluster.
     Succeeded(LineageId),
 }
@@ -59,8 +61,8 @@ pub enum Refusal {
 impl Refusal {
     /// Whether the cluster must raise [`crate::command::AlarmKind::Superseded`].
     #[must_use]
-    pub const fn proves_newer_data(self) -> bool {
-        matches!(self, Self::WentBack | Self::Succeeded(_))
+    pub fn proves_newer_data(self) -> bool {
+        matches!(self, Self::WentBack | Self::StaleSurvivor(_) | Self::Succeeded(_))
     }
 }
 
@@ -84,7 +86,7 @@ impl Branch {
         !self.owners.is_empty()
             && !earlier.owners.is_empty()
             && !earlier.owners.iter().any(|owner| self.owners.contains(owner))
-            && self.fork_from(earlier).is_some_and(|fork| fork.log.is_none())
+            && self.fork_from(earlier).is_none_or(|fork| fork.log.is_none())
     }
 
     /// Whether `earlier` has stopped before this branch began, or was replaced without a loss.
@@ -102,12 +104,23 @@ impl Branch {
 /// # Errors
 /// [`Refusal`]
 pub fn admit(branches: &[Branch], writer: &Writer<'_>) -> Result<(), Refusal> {
-    let is_heir =
-        |branch: &&Branch| branch.belongs_to(writer.owner) && descends(&branch.lineage, writer.lineage);
+    let own = branches.iter().find(|branch| branch.lineage.id == writer.lineage.id);
+    // A restore of an ancestor's moment replaces a cluster, too, although it does not descend from it.
+    let is_heir = |branch: &&Branch| {
+        branch.belongs_to(writer.owner)
+            && (descends(&branch.lineage, writer.lineage) || own.is_some_and(|own| branch.ends(own)))
+    };
     if let Some(heir) = branches.iter().find(is_heir).and_then(|heir| heir.lineage.id) {
         return Err(Refusal::Succeeded(heir));
     }
-    match branches.iter().find(|branch| branch.lineage.id == writer.lineage.id) {
+    let recoveries = || writer.lineage.forks.iter().take_while(|fork| fork.log.is_some());
+    let is_ahead = |branch: &&Branch| {
+        recoveries().any(|fork| fork.parent == branch.lineage.id && fork.revision < branch.last)
+    };
+    if let Some(parent) = living(branches.iter()).into_iter().find(is_ahead).filter(|_| own.is_none()) {
+        return Err(Refusal::StaleSurvivor(parent.last));
+    }
+    match own {
         Some(own) if writer.revision < own.last || writer.has_last_change == Some(false) => {
             Err(Refusal::WentBack)
         }
@@ -150,7 +163,10 @@ pub fn newest(branches: &[Branch], owner: Option<Owner>) -> Vec<&Branch> {
 #[must_use]
 pub fn is_stale(source: &Branch, target: &[Branch], owner: Option<Owner>) -> bool {
     let is_covered = |branch: &&Branch| {
-        let is_copy = branch.lineage.id == source.lineage.id && branch.last <= source.last;
+        // Users and v2 keys change without a revision.
+        let is_copy = branch.lineage.id == source.lineage.id
+            && branch.last <= source.last
+            && branch.written <= source.written;
         is_copy || source.fork_from(branch).is_some_and(|fork| branch.last <= fork.revision)
     };
     !target.is_empty() && !newest(target, owner).iter().any(is_covered)
@@ -208,6 +224,16 @@ mod tests {
     }
 
     #[test]
+    fn a_later_restore_of_an_ancestor_stops_a_cluster() {
+        let mut sibling = Branch { began: 20, written: 30, ..restored(OWN) };
+        sibling.lineage.id = Some(LineageId(3));
+        let place = [first(10), restored(OWN), sibling];
+        let of =
+            |branch: &Branch| admit(&place, &Writer { revision: branch.last, ..writer(&branch.lineage) });
+        assert_eq!([of(&place[1]), of(&place[2])], [Err(Refusal::Succeeded(LineageId(3))), Ok(())]);
+    }
+
+    #[test]
     fn a_cluster_that_went_back_stays_refused() {
         let place = [Branch { is_disputed: true, ..first(10) }];
         let at = |revision, has_last_change| {
@@ -248,6 +274,7 @@ mod tests {
     #[test]
     fn a_restore_neither_hides_data_nor_repeats_revisions() {
         assert!(is_stale(&first(10), &[restored(OWN)], Some(OWN)));
+        assert!(is_stale(&first(10), &[first(30)], Some(OWN)));
         assert!(is_stale(&Branch::default(), &[first(10)], Some(OWN)));
         assert!(!is_stale(&first(30), &[first(30), restored(OTHER)], Some(OWN)));
         assert_eq!([0, 1_000].map(|bump| bump_beyond(&[restored(OWN)], Revision(5), bump)), [0, 2_000]);

@@ -29,6 +29,8 @@ pub struct Lineage {
     pub began: WallMs,
     /// The newest is first. At most [`FORKS_MAX`].
     pub forks: Vec<Fork>,
+    /// The first members have started from a snapshot, a backup or the data of etcd.
+    pub is_from_files: bool,
 }
 
 /// The point at which a lineage has left its parent.
@@ -114,7 +116,7 @@ impl Lineage {
                 (new, self.forks_after(Fork { parent: self.id, revision, log: Some(*log) }))
             }
         };
-        Some(Self { id: Some(new.id), began: new.began, forks })
+        Some(Self { id: Some(new.id), began: new.began, forks, is_from_files: self.is_from_files })
     }
 }
 

@@ -228,6 +228,9 @@ impl Display for ConsensusEffect {
             Self::LogDamaged { segment, through } => {
                 write!(f, "segment {segment} is damaged: sync the state through {through}")
             }
+            Self::OutdatedLeader { peer } => {
+                write!(f, "n{peer} shows that the leader lacks committed entries")
+            }
             Self::LostEntries(entry) => write!(f, "acknowledged entry {} is missing", entry.index),
             Self::InvalidMessage { peer, reason } => write!(f, "invalid message from n{peer}: {reason}"),
         }

@@ -33,8 +33,14 @@ impl Shared {
     /// Handles a well-formed append from the current leader.
     pub(super) fn on_append(&mut self, from: MemberId, append: Append, out: &mut Vec<ConsensusEffect>) {
         let Append { mut previous, mut entries, commit, round } = append;
-        // Skips the entries that this member has committed. Every later leader has the same entries, so they
-        // need no comparison, and this member may no longer know their terms.
+        // Every later leader has the committed entries (Raft §5.4), unless a majority has returned to old disks.
+        // An acknowledgement would hide that loss.
+        let ids = [previous].into_iter().chain(entries.iter().map(|entry| entry.id));
+        let mut committed = ids.take_while(|id| id.index <= self.commit);
+        if committed.any(|id| self.term_of(id.index).is_some_and(|term| term != id.term)) {
+            return out.push(ConsensusEffect::OutdatedLeader { peer: from });
+        }
+        // Skips the entries that this member has committed, because it may no longer know their terms.
         if previous.index < self.commit {
             let settled =
                 usize::try_from(self.commit.0 - previous.index.0).unwrap_or(usize::MAX).min(entries.len());

@@ -115,6 +115,8 @@ pub enum ConsensusEffect {
     LogDamaged { segment: SegmentId, through: LogIndex },
     /// The log lacks this acknowledged entry, so it is an old copy. The term is that of the leader.
     LostEntries(LogId),
+    /// The leader runs on an old copy of its data. `peer` is that leader, or a voter that this leader has forgotten.
+    OutdatedLeader { peer: MemberId },
     /// A peer sent a message that no correct peer sends: count it, log it, close the connection. This is
     /// never an assertion, because one cloned data directory could then stop every healthy member.
     InvalidMessage { peer: MemberId, reason: &'static str },

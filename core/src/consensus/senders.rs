@@ -19,6 +19,10 @@ impl Consensus {
     /// Whether to handle a message. Reports one that no correct member sends.
     pub(super) fn accepts(&self, envelope: &Envelope, out: &mut Vec<ConsensusEffect>) -> bool {
         let Envelope { from, to, term, ref message } = *envelope;
+        if self.has_forgotten(from, message) {
+            out.push(ConsensusEffect::OutdatedLeader { peer: from });
+            return false;
+        }
         // A member that has lost its state may know no other member, or only the founders.
         let lacks_members = self.shared.has_no_state || self.configuration().voters.is_empty();
         let may_be_unknown = message.may_come_from_unknown() || lacks_members;
@@ -30,6 +34,16 @@ impl Consensus {
             self.shared.report_invalid(from, reason, out);
         }
         checked.is_ok()
+    }
+
+    /// Whether the sender is a voter, although this member is the only one and has never added it. No election can
+    /// reveal that such a member runs on an old disk.
+    fn has_forgotten(&self, from: MemberId, message: &Message) -> bool {
+        let (own, voters) = (self.shared.member(), &self.configuration().voters);
+        matches!(message, Message::Raft(RaftMessage::Heartbeat { .. } | RaftMessage::PreVote { .. }))
+            && self.shared.leader == Some(own)
+            && voters.iter().eq([&own])
+            && !self.knows(from)
     }
 
     /// Whether to ignore the message because its sender was removed. A removed member that still leads is

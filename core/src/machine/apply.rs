@@ -75,7 +75,7 @@ pub(super) struct Applier<R: StateReader> {
     pub alarms: BTreeSet<Alarm>,
     removed: Arc<BTreeSet<MemberId>>,
     pub founders: u64,
-    lineage: Arc<Lineage>,
+    pub lineage: Arc<Lineage>,
     /// Whether [`Self::history`] has changed since the last flush.
     pub has_new_history: bool,
     pub v2: SpaceWriter,

@@ -104,6 +104,8 @@ impl<R: StateReader> Applier<R> {
         auth::write_changed(&before, &self.auth, &mut self.batch);
         self.founders = self.configuration.as_ref().map_or(0, |members| members.peer_urls.len() as u64);
         tables::FOUNDERS.write(&self.founders, &mut self.batch);
+        Arc::make_mut(&mut self.lineage).is_from_files = true;
+        tables::LINEAGE.write(&self.lineage, &mut self.batch);
         self.digest = self.hash_content();
         self.digest.value()
     }

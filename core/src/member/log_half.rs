@@ -21,7 +21,7 @@ use super::request::{Body, MemberReply, Request};
 use super::v2_expiry::V2Expiry;
 use crate::cluster::admission::Dismissal;
 use crate::command::limit::Limit;
-use crate::command::{AlarmKind, Command, Prepared, RequestError, encode_command};
+use crate::command::{Command, Prepared, RequestError, encode_command};
 use crate::consensus::{self, Configuration, Consensus, DiskShortage, Envelope, RaftStatus, Role};
 use crate::consensus::{ConsensusEffect, ConsensusInput, MemberHistory, Proposal, Reconfiguration, Waiter};
 use crate::kv::lease::Lease;
@@ -94,8 +94,10 @@ pub struct LogHalf {
     has_removal: bool,
     /// Whether the host knows that this member was removed.
     reported_removed: bool,
-    /// The first and the last of the recent dismissals as a clone.
-    cloned: Option<[Monotonic; 2]>,
+    /// The recent dismissals as a clone.
+    cloned: dismissals::Streak,
+    /// The recent signs that the leader runs on an old copy of its data.
+    outdated_leader: dismissals::Streak,
     /// After a disk failure: when the process ends, and the reason.
     ends: Option<(Monotonic, String)>,
 }
@@ -122,7 +124,8 @@ impl LogHalf {
             is_removed: false,
             has_removal: history.removed.contains(&member),
             reported_removed: false,
-            cloned: None,
+            cloned: dismissals::Streak::default(),
+            outdated_leader: dismissals::Streak::default(),
             consensus: Consensus::new(consensus, recovered, configuration, history, applied, now),
             effects: Vec::new(),
             is_open: false,
@@ -217,7 +220,7 @@ impl LogHalf {
             LogInput::Banned(reason) => out.push(LogEffect::Event(MemberEvent::BanIgnored(reason))),
             LogInput::Removed => self.is_removed = true,
             LogInput::Dismissed(dismissal) => self.on_dismissal(now, dismissal, out),
-            LogInput::Superseded => self.raise_for_cluster(now, AlarmKind::Superseded, out),
+            LogInput::Superseded => self.raise_superseded(now, out),
             LogInput::Disk(space) => self.on_disk(now, space, out),
             LogInput::Wal(done) => self.on_wal(now, done, out),
             LogInput::State(message) => self.on_state_half(now, message, out),
@@ -457,12 +460,13 @@ impl LogHalf {
 
     fn on_peer(&mut self, now: Now, envelope: Envelope, out: &mut Vec<LogEffect>) {
         // The message is dropped. The sender repeats it, as it does after a loss in the network.
-        if !self.is_open {
+        if !self.is_open || self.may_be_clone(now) {
             return;
         }
         if let Some(envelope) = self.admit_to_disk(now, envelope, out) {
             self.step_consensus(now, ConsensusInput::Receive(envelope), out);
         }
+        self.report_outdated_leader(now, out);
     }
 
     // The disk.
@@ -559,6 +563,7 @@ impl LogHalf {
                 out.push(LogEffect::Event(MemberEvent::LogDamaged(segment)));
                 out.push(LogEffect::State(ToStateHalf::SyncThrough(through)));
             }
+            ConsensusEffect::OutdatedLeader { peer } => self.on_outdated_leader(now, peer, out),
             ConsensusEffect::LostEntries(entry) => self.stop_outdated(Dismissal::OldCopy(entry), out),
             ConsensusEffect::InvalidMessage { peer, reason } => {
                 out.push(LogEffect::Event(MemberEvent::InvalidMessage { peer, reason }))

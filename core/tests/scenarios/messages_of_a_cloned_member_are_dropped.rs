@@ -47,3 +47,14 @@ fn messages_of_a_cloned_member_are_dropped() {
               acknowledged entry 99 is missing
     ");
 }
+
+#[test]
+fn a_sole_voter_notices_a_voter_that_it_has_never_added() {
+    let mut world = World::new(1);
+    world.elect(1);
+    let term = world.term(1);
+    let heartbeat = RaftMessage::Heartbeat { commit: LogIndex(0), round: 0, replicated: LogIndex(0) };
+    world.receive(2, 1, term + 1, Message::Raft(heartbeat));
+    assert_eq!((world.term(1), world.role(1)), (term, Role::Leader));
+    assert!(world.trace().contains("n2 shows that the leader lacks committed entries"));
+}

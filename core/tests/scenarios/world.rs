@@ -686,6 +686,7 @@ impl World {
             | ConsensusEffect::GivingUp(_)
             | ConsensusEffect::LogDamaged { .. }
             | ConsensusEffect::LostEntries(_)
+            | ConsensusEffect::OutdatedLeader { .. }
             | ConsensusEffect::InvalidMessage { .. } => {}
         }
         self.effects.push((id, effect));

@@ -10,7 +10,7 @@ use anyhow::Result;
 use quorate_config::Config;
 use std::fs;
 
-/// This file exists if the flag has been set at every start since one that has served clients.
+/// This file exists if the flag has been set at every start since one that has served clients, or had no data.
 const SPENT: &str = "member/forced";
 
 /// The revisions to add, if this start must continue alone.
@@ -18,6 +18,10 @@ pub(super) fn requested(config: &Config, directory: &DataDir) -> Result<Option<i
     let path = directory.root().join(SPENT);
     if !exists(&path)? {
         let has_log = !wal::list(directory.wal())?.segments.is_empty();
+        if !has_log {
+            // Otherwise, a restart while this member catches up would leave the others behind.
+            spend(config, directory)?;
+        }
         return Ok(config.force_new_cluster.filter(|_| has_log));
     }
     if config.force_new_cluster.is_some() {

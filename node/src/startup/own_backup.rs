@@ -152,7 +152,7 @@ impl Supervisor {
                     is_refused: refused > 0.0,
                 }
             });
-            self.metrics.observations.set_backup(health);
+            self.metrics.observations.set_backup(health.unwrap_or_default());
             sleep(INTERVAL).await;
         }
     }
@@ -216,8 +216,9 @@ impl Supervisor {
         let alarm = Alarm { member: MemberId(0), kind: AlarmKind::Superseded };
         tracing::error!(
             target: "quorate", to,
-            "the backup has newer data than this cluster, so the alarm CORRUPT stops all writes. Restore the backup \
-             with --restore-from. To keep this data instead, choose a new --backup-to and run `quorate alarm disarm`"
+            "the backup has newer data than this cluster, so the alarm CORRUPT stops all writes. Stop all members, \
+             move their data directories away, and start them with --restore-from. To keep this data instead, \
+             choose a new --backup-to and run `quorate alarm disarm`"
         );
         let raise = Proposal::Alarm(AlarmChange { alarm, active: true });
         // After a failure, the next child finds the same proof.

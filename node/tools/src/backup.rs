@@ -169,7 +169,8 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
     if options.sync_interval > session::CHECK_INTERVAL {
         report("--sync-interval is above its limit; using 1s, so that restores can detect a running backup");
     }
-    store.require_key_file(&histories)?;
+    // With several folders, only the admission knows which one counts.
+    store.require_key_file(histories.last().filter(|_| histories.len() == 1))?;
     store.place.prepare()?;
     if histories.is_empty() && options.cluster_id.is_none() && client.members().len() > 1 {
         cluster::require_one(client).await?;
@@ -322,8 +323,9 @@ impl Backup<'_> {
     fn write_metrics(&self) {
         let Some(path) = &self.options.metrics_file else { return };
         let written = self.progress.borrow().write(path);
-        if let Err(error) = written {
-            self.failed(Task::Metrics, &format!("{error:#}"));
+        match written {
+            Ok(()) => drop(self.progress.borrow_mut().succeed(Task::Metrics)),
+            Err(error) => self.failed(Task::Metrics, &format!("{error:#}")),
         }
     }
 }

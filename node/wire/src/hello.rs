@@ -12,7 +12,7 @@ pub use quorate_core::cluster::{
     joining::ClusterReply,
 };
 use quorate_core::{
-    cluster::admission::{AdmissionError, Dismissal, REMOVED},
+    cluster::admission::{AdmissionError, Dismissal, REMOVED, Roster},
     cluster::auto_join::Application,
     storage::codec,
     types::{ClusterId, MemberId},
@@ -48,6 +48,13 @@ impl Hello {
         let mut out = MAGIC.to_vec();
         codec::encode(PROTOCOL, self, &mut out);
         out
+    }
+
+    /// Whether the receiver must pass [`quorate_core::member::LogInput::Superseded`] to its log half.
+    #[must_use]
+    pub fn supersedes(&self, receiver: MemberId, roster: &Roster, rejection: &AdmissionError) -> bool {
+        !roster.is_superseded
+            && rejection.proves_newer_cluster(roster, self.to == receiver && self.from.has_leader)
     }
 
     /// Adds to the verdict of the admission that the hello must be meant for the member that has received it.

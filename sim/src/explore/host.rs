@@ -225,9 +225,9 @@ impl Host {
                 ConsensusEffect::RoleChanged { term, role: Role::Leader, .. } => {
                     self.history.led.push((term, self.log()));
                 }
-                ConsensusEffect::InvalidMessage { .. } | ConsensusEffect::LostEntries(_) => {
-                    output.invalid = Some(effect.to_string())
-                }
+                ConsensusEffect::InvalidMessage { .. }
+                | ConsensusEffect::LostEntries(_)
+                | ConsensusEffect::OutdatedLeader { .. } => output.invalid = Some(effect.to_string()),
                 ConsensusEffect::Wal(WalWork::Prepare { .. })
                 | ConsensusEffect::RoleChanged { .. }
                 | ConsensusEffect::Reject(..) => {}

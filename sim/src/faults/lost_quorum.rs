@@ -320,7 +320,7 @@ impl Remains {
         let host = &mut world.members[member];
         host.incarnation += 1;
         host.store.fail_read(0);
-        if host.disk.full {
+        if host.faults.full > 0 {
             world.fault_counters.reached(Situation::SurvivorWithFullDisk);
         }
         if !host.disk_rng.permille(POWER_LOSS_PERMILLE) {

@@ -10,7 +10,10 @@ use quorate_core::member::LogInput;
 use quorate_core::types::{ClusterId, LineageId, LogId, LogIndex, StateNumber};
 use quorate_core::wal::{BOOTSTRAP_TERM, Identity, Planner, Record, bootstrap_entries};
 use quorate_etcd::Destination;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 #[derive(Default)]
 pub(super) struct Bucket {
@@ -21,6 +24,11 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
+    /// The keys of the last write.
+    pub fn keys(&self) -> BTreeSet<String> {
+        self.branches.last().map(|branch| keys(&self.states[&branch.lineage.id])).unwrap_or_default()
+    }
+
     /// One write of the backup, if the machine leads.
     pub fn save(&mut self, machine: &mut Machine) -> Checked {
         let owner = machine.flags.plan().cluster;

@@ -1,7 +1,7 @@
 //! Connections between machines. A hello goes to an address, and reaches any process that runs there.
 
 use super::machine::{Machine, Run};
-use quorate_core::cluster::admission::{AdmissionError, Channel, PeerIdentity};
+use quorate_core::cluster::admission::{Channel, PeerIdentity};
 use quorate_core::consensus::Envelope;
 use quorate_core::member::LogInput;
 use quorate_core::types::Monotonic;
@@ -85,7 +85,7 @@ fn greet([sender, receiver]: [&mut Machine; 2], hello: &Hello, now: Monotonic) -
     let (sender, receiver) = (sender.process()?, receiver.process().filter(|own| own.log.is_open())?);
     let (peer, roster) = (receiver.identity(), receiver.roster());
     let admitted = receiver.admission.check(&hello.from, &hello.peer_urls, &roster, now);
-    if matches!(admitted, Err(AdmissionError::Superseded(..))) && !roster.is_superseded {
+    if admitted.as_ref().is_err_and(|error| hello.supersedes(peer.member, &roster, error)) {
         receiver.inbox.push(LogInput::Superseded);
     }
     hello

@@ -120,7 +120,7 @@ impl Process {
         PeerIdentity {
             log_end: self.own_log.proven(),
             lineage: self.announced.lineage.or(self.view.lineage().id),
-            is_imported: self.view.import_check().is_some(),
+            is_imported: self.roster().is_imported,
             has_leader: self.log.status().leader.is_some(),
             ..self.identity.clone()
         }

@@ -109,9 +109,22 @@ fn grow_from_one(site: &mut Site) -> Checked {
     site.machines[0].flags.listed.retain(|name, _| name == "a");
     site.start(&[0])?;
     site.serve(&[0])?;
+    let alone = site.machines[0].disk.clone();
     site.start(&[1, 2])?;
     site.serve(&ALL)?;
+    if site.rng.permille(500) {
+        copy_of_the_only_voter(site, alone)?;
+    }
     outdated_list(site)
+}
+
+/// This copy needs no other member for an election.
+fn copy_of_the_only_voter(site: &mut Site, copy: Disk) -> Checked {
+    site.machines[0].flags.auto_join = false;
+    restart_on(site, 0, copy)?;
+    site.until("the old copy ends", |site| matches!(site.machines[0].run, Run::Stopped))?;
+    site.machines[0].flags.auto_join = true;
+    site.serve(&[1, 2])
 }
 
 /// The first member lists only itself, and loses its disk in a power cut.
@@ -218,6 +231,7 @@ fn go_back(site: &mut Site, old: [Disk; 3]) -> Checked {
 
 /// An operator lets a member continue alone, although it may be behind. Then the others return.
 fn recovery(site: &mut Site) -> Checked {
+    wait_for_backup(site)?;
     site.stop(&[0]);
     if site.rng.permille(500) {
         site.serve(&[1, 2])?;
@@ -228,7 +242,16 @@ fn recovery(site: &mut Site) -> Checked {
     if moves_backup {
         set(site, |flags| flags.backup_to = Some(1));
     }
+    let (saved, highest) =
+        (site.buckets[site.machines[0].flags.backup_to.expect("is set")].keys(), site.highest);
     site.start(&[0])?;
+    have_or_refuse(site, &[0], &saved)?;
+    if !saved.is_subset(&site.machines[0].disk.keys) {
+        // The operator gives the survivor up, together with its revisions.
+        site.mount(0, Disk::default());
+        site.highest = highest;
+        return site.start(&ALL);
+    }
     site.serve(&[0])?;
     site.start(&[1, 2])?;
     site.pass(NOTICE_TICKS)?;

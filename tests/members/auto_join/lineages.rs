@@ -39,7 +39,7 @@ async fn an_empty_founder_stops_writing_when_the_grown_cluster_returns() -> Resu
     scale(&mut cluster, 3).await?;
     set(&cluster, "k", "v").await?;
     cluster.kill_all()?;
-    wipe(&mut cluster.members[0])?;
+    fs::remove_dir_all(&cluster.members[0].data_dir)?;
     scale(&mut cluster, 1).await?;
     cluster.members[1..].iter_mut().try_for_each(Member::spawn)?;
     let first = &mut cluster.members[0];
@@ -102,6 +102,35 @@ async fn an_old_copy_replaces_itself_with_an_audit_record() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_majority_on_old_disks_stops_writing_when_the_newest_disk_returns() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Quorate, 3, &FLAGS).await?;
+    let copies = [0, 1].map(|index| cluster.path(&format!("copy{index}")));
+    cluster.kill_all()?;
+    for (member, copy) in cluster.members.iter().zip(&copies) {
+        files::copy(&member.data_dir, copy.as_ref())?;
+    }
+    cluster.start_all().await?;
+    set(&cluster, "k", "newest").await?;
+    assert_eq!(value(&cluster.members[2], "k").await?, "newest");
+    cluster.members[2].stop().await?;
+    cluster.kill_all()?;
+    cluster.members.iter_mut().zip(&copies).for_each(|(member, copy)| drop(mount(member, copy)));
+    // With later terms and longer logs, their hellos do not reveal the copies.
+    for _ in 0..4 {
+        cluster.kill_all()?;
+        cluster.members[..2].iter_mut().try_for_each(Member::spawn)?;
+        for _ in 0..10 {
+            set(&cluster, "k", "old").await?;
+        }
+    }
+    cluster.members[2].spawn()?;
+    eventually("writes fail", async || {
+        Ok(cluster.set("k", "old").await.is_err_and(|error| error.to_string().contains("corrupt")))
+    })
+    .await
+}
+
+#[tokio::test]
 async fn a_cluster_with_tls_accepts_no_plain_address() -> Result<()> {
     let authority = Authority::new()?;
     let mut cluster = prepare_peers(Server::Quorate, 2, &authority, &FLAGS)?;
@@ -151,6 +180,6 @@ async fn dead_learners_do_not_block_a_replacement() -> Result<()> {
     }
     cluster.kill_all()?;
     cluster.members.iter_mut().for_each(|member| member.unset("--max-learners"));
-    wipe(&mut cluster.members[2])?;
+    fs::remove_dir_all(&cluster.members[2].data_dir)?;
     cluster.start_all().await
 }

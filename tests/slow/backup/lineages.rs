@@ -6,7 +6,10 @@ use harness::{
     history::sealed_log::MASTER_KEY_LINE,
     prelude::*,
 };
-use std::fs;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 const BUMP: i64 = 1_000_000_000;
 
@@ -34,6 +37,23 @@ async fn value_after_a_loss(cluster: &mut Cluster) -> Result<String> {
     Ok(cluster.reconnected().value("k").await?)
 }
 
+fn stop_and_copy(cluster: &mut Cluster) -> Result<PathBuf> {
+    cluster.kill_all()?;
+    let old = cluster.folder().join("old");
+    fs::create_dir(&old)?;
+    files::copy(&cluster.members[0].data_dir.join("member"), &old.join("member"))?;
+    Ok(old)
+}
+
+/// Starts the member on an old copy, and waits until its backup has noticed this.
+async fn go_back(cluster: &mut Cluster, old: &Path) -> Result<()> {
+    wipe(cluster)?;
+    fs::rename(old, &cluster.members[0].data_dir)?;
+    cluster.members[0].spawn()?;
+    cluster.members[0].wait_logged(&["the backup has newer data than this cluster"]).await?;
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_drill_does_not_take_over_the_backup() -> Result<()> {
     let mut cluster = start().await?;
@@ -55,19 +75,13 @@ async fn a_drill_does_not_take_over_the_backup() -> Result<()> {
 async fn an_old_disk_raises_the_alarm() -> Result<()> {
     for has_successor in [false, true] {
         let mut cluster = start().await?;
-        cluster.kill_all()?;
-        let old = cluster.folder().join("old");
-        fs::create_dir(&old)?;
-        files::copy(&cluster.members[0].data_dir.join("member"), &old.join("member"))?;
+        let old = stop_and_copy(&mut cluster)?;
         if has_successor {
             wipe(&mut cluster)?;
         }
         cluster.start_all().await?;
         write(&cluster, "newer").await?;
-        wipe(&mut cluster)?;
-        fs::rename(old, &cluster.members[0].data_dir)?;
-        cluster.members[0].spawn()?;
-        cluster.members[0].wait_logged(&["the backup has newer data than this cluster"]).await?;
+        go_back(&mut cluster, &old).await?;
         let is_stopped = async || {
             Ok(cluster.set("k", "old").await.is_err_and(|error| error.to_string().contains("corrupt")))
         };
@@ -76,6 +90,16 @@ async fn an_old_disk_raises_the_alarm() -> Result<()> {
         assert_eq!(value_after_a_loss(&mut cluster).await?, "newer");
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn an_old_disk_that_lacks_only_a_role_raises_the_alarm() -> Result<()> {
+    let mut cluster = start().await?;
+    let old = stop_and_copy(&mut cluster)?;
+    cluster.start_all().await?;
+    programs::run_quorate(&["role", "add", "reader", "--endpoints", &cluster.address])?;
+    wait_saved_by(&cluster).await?;
+    go_back(&mut cluster, &old).await
 }
 
 #[tokio::test]

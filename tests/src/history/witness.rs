@@ -113,6 +113,7 @@ fn translate<'a>(entries: impl Iterator<Item = &'a LogEntry>, records: &[Record]
         let op = match &command {
             Command::Publish(_)
             | Command::ConfirmLog(_)
+            | Command::Lineage(_)
             | Command::AnnounceLevel(_)
             | Command::Auth(_)
             | Command::V2(_)
@@ -135,7 +136,7 @@ fn translate<'a>(entries: impl Iterator<Item = &'a LogEntry>, records: &[Record]
             | Command::LeaseRevoke(_)
             | Command::LeaseExpire(_)
             | Command::LeaseCheckpoint(_) => None,
-            Command::BumpRevision(_) | Command::Import(_) | Command::Lineage(_) => None,
+            Command::BumpRevision(_) | Command::Import(_) => None,
             Command::Compact(compact) => compactions.get(&compact.revision.0).copied(),
             Command::Txn(txn) => txn.success.iter().chain(&txn.failure).find_map(|op| match op {
                 Op::Put(put) => number(&put.value),

@@ -61,6 +61,8 @@ pub(crate) struct Symptoms {
     pub full_in_s: Option<f64>,
     pub certificate: Option<ExpiringCertificate>,
     pub backup: Option<BackupHealth>,
+    /// The state of this member has the alarm for a cluster that has gone back in time.
+    pub is_superseded: bool,
     /// The time since the restore or recovery of the cluster, and the last revision that it has kept.
     pub restored: Option<(u64, i64)>,
     /// The time since this member has accepted a replacement, and the name of the replaced member.

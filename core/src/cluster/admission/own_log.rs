@@ -65,7 +65,9 @@ impl OwnLog {
             return None;
         }
         self.proposed = now;
-        self.proven = self.proven.max(last);
+        if last > self.proven || last.index > self.proven.index {
+            self.proven = last;
+        }
         Some(Command::ConfirmLog(ConfirmedLog { member, last }))
     }
 }

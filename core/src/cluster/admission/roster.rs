@@ -37,7 +37,9 @@ pub struct Roster {
     pub lineage: Lineage,
     /// No member was added or removed since the founding.
     pub has_only_founders: bool,
-    /// The state comes from files, and has not been compared with those of other members.
+    /// The cluster was founded without data, so no member of it has imported any.
+    pub began_empty: bool,
+    /// The state comes from files, and the members have not yet compared it and drawn a lineage.
     pub is_imported: bool,
     /// The alarm [`AlarmKind::Superseded`] is raised.
     pub is_superseded: bool,
@@ -99,7 +101,9 @@ impl Roster {
             removed: view.removed().clone(),
             lineage: Lineage { id: logged.lineage.or(view.lineage().id), ..view.lineage().clone() },
             has_only_founders: view.has_only_founders(),
-            is_imported: view.import_check().is_some(),
+            began_empty: view.lineage().id.is_some() && !view.lineage().is_from_files,
+            is_imported: view.import_check().is_some()
+                || view.lineage().is_from_files && view.lineage().id.is_none(),
             is_superseded: view.alarms().iter().any(|alarm| alarm.kind == AlarmKind::Superseded),
         }
     }
@@ -125,7 +129,9 @@ impl Roster {
             // A restore may repeat the ids of members that have long since run in this cluster.
             (Some(_), None) => {
                 peer.is_imported
-                    && (self.removed.contains(member) || self.announced.confirmed.contains_key(member))
+                    && (self.began_empty
+                        || self.removed.contains(member)
+                        || self.announced.confirmed.contains_key(member))
             }
             (None, Some(_)) => self.is_imported && self.removed.contains(member),
             (None, None) => false,
@@ -135,7 +141,11 @@ impl Roster {
     /// Whether a log with this end lacks entries that the member has confirmed.
     #[must_use]
     pub(super) fn lacks_confirmed(&self, member: MemberId, log_end: LogId) -> bool {
-        self.announced.confirmed.get(&member).is_some_and(|last| log_end < *last)
+        // A copy that was a majority on its own may have reached a later term.
+        self.announced
+            .confirmed
+            .get(&member)
+            .is_some_and(|last| log_end < *last || log_end.index < last.index)
     }
 
     /// Whether a joining process gets this list of members at once, without confirmation by a quorum. A

@@ -132,8 +132,8 @@ fn old_copy_is_rejected_at_every_start() {
         assert!(rejection.to_string().contains("`quorate member remove 2`"), "{rejection}");
     }
     assert_eq!(check(&roster, 3, entry(8)), Ok(()), "the right data is back");
-    let overruled = LogId { term: Term(3), index: LogIndex(5) };
-    assert_eq!(check(&roster, 3, overruled), Ok(()), "a later leader has replaced uncommitted entries");
+    let self_elected = LogId { term: Term(3), index: LogIndex(5) };
+    assert_eq!(check(&roster, 3, self_elected), dismissed(Dismissal::OldCopy(entry(8))));
 }
 
 #[test]
@@ -179,6 +179,26 @@ fn a_cluster_with_equal_flags_is_superseded_only_by_a_living_one_that_has_grown(
         assert_eq!(admission().check(&twin, &[], &roster, START), Err(error(MemberId(2), MemberId(1))));
         assert!(roster.excludes(&twin));
     }
+}
+
+#[test]
+fn a_process_of_an_earlier_restore_does_not_outdate_its_successor() {
+    let mut admission = admission();
+    admission.opened(&PeerIdentity { lineage: Some(LineageId(5)), ..peer(9, 10) }, Channel::Control, START);
+    assert_eq!(admission.check(&peer(1, 11), &[], &Roster::default(), START), Ok(()));
+}
+
+#[test]
+fn imported_data_stays_apart_from_a_cluster_that_began_empty() {
+    let check = |began_empty| {
+        let mut roster = Roster { began_empty, ..Roster::default() };
+        roster.lineage.id = Some(LineageId(1));
+        admission().check(&PeerIdentity { is_imported: true, ..peer(1, 1) }, &[], &roster, START)
+    };
+    assert_eq!(
+        [false, true].map(check),
+        [Ok(()), Err(AdmissionError::OtherLineage(MemberId(2), MemberId(1)))]
+    );
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::{
     net::{Stream, slots::Slots, tls::CertificateRejection},
 };
 use quorate_core::{
-    cluster::{admission::AdmissionError, auto_join::JoinReply},
+    cluster::auto_join::JoinReply,
     command::Member,
     storage::codec::{self, FrameError},
 };
@@ -130,7 +130,7 @@ async fn accept_hello(
 
 async fn admit(transport: &Transport, hello: &Hello) -> Result<(), PeerRejection> {
     let (settings, admitted) = (&transport.0.settings, transport.admit(&hello.from, &hello.peer_urls));
-    if matches!(admitted, Err(AdmissionError::Superseded(..))) && !(settings.roster)().is_superseded {
+    if admitted.as_ref().is_err_and(|error| hello.supersedes(settings.member, &(settings.roster)(), error)) {
         (settings.deliver)(PeerEvent::Superseded).await;
     }
     hello.check(settings.cluster, settings.member, admitted)

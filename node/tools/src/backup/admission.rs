@@ -33,6 +33,8 @@ use xxhash_rust::xxh3::xxh3_64;
 const COMPARED_KEYS: i64 = 16;
 /// A branch remembers this many owners. The flags of the members change as a cluster grows.
 const OWNERS_MAX: usize = 16;
+/// A cluster has lacked only changes without a revision. Its count can catch up, so no comparison ends this dispute.
+const LASTING_DISPUTE: Name = Name::Disputed(WallMs(u64::MAX));
 
 #[derive(Debug, thiserror::Error)]
 #[error("{1}")]
@@ -46,8 +48,8 @@ struct Found {
     origin: Origin,
     /// `None` if the newest object cannot be read.
     tip: Option<Tip>,
-    /// [`Tip::change`] of the newest readable object.
-    change: Option<(Revision, u64)>,
+    /// That of the newest readable object.
+    readable: Tip,
     /// The reason why the data key of `own` cannot be decrypted.
     key_problem: Option<String>,
     fresh: Folder,
@@ -62,6 +64,9 @@ impl Found {
         let fresh =
             Folder { began: histories.iter().map(|history| history.written().0).max().unwrap_or(0), lineage };
         let own = histories.iter().rfind(|history| history.folder.lineage == lineage).cloned();
+        let ancestor =
+            histories.iter().rfind(|history| identity.lineage.fork_from(history.folder.lineage).is_some());
+        store.require_key_file(own.as_ref().or(ancestor))?;
         let own = own.unwrap_or_else(|| History::new(fresh, Vec::new()));
         let newest = own
             .newest_first()
@@ -77,7 +82,7 @@ impl Found {
             branches: store.branches(&histories)?,
             origin,
             tip,
-            change: readable.and_then(|tip| tip.change),
+            readable: readable.unwrap_or_default(),
             key_problem: key.and_then(Result::err),
             has_cluster_id: origins.iter().any(|origin| origin.identity.cluster == identity.cluster),
             code: format!("{:08x}", xxh3_64(format!("{lineage} {last}").as_bytes()) >> 32),
@@ -172,7 +177,7 @@ impl Backup<'_> {
         revision: Revision,
         found: &Found,
     ) -> Result<Option<bool>> {
-        let Some((changed, saved)) = found.change else { return Ok(None) };
+        let Some((changed, saved)) = found.readable.change else { return Ok(None) };
         if changed > revision {
             return Ok(Some(false));
         }
@@ -201,7 +206,16 @@ impl Backup<'_> {
         {
             return Ok(false);
         }
-        let has_last_change = self.has_last_change(member, revision, found).await?;
+        let (mut has_last_change, mut mark) =
+            (self.has_last_change(member, revision, found).await?, Name::Disputed(own.written()));
+        if has_last_change != Some(false) {
+            let least = found.readable.unversioned_changes;
+            if least > 0 && self.ask(member, ANSWER_LIMIT, cluster::unversioned_changes).await? < least {
+                (has_last_change, mark) = (Some(false), LASTING_DISPUTE);
+            } else if own.names().any(|name| name == LASTING_DISPUTE) {
+                has_last_change = None;
+            }
+        }
         let writer =
             backup::Writer { lineage: &identity.lineage, owner: options.owner, revision, has_last_change };
         let (mut decision, mut continues) = (backup::admit(&found.branches, &writer), true);
@@ -226,7 +240,7 @@ impl Backup<'_> {
             // The comparison proves nothing if another cluster has answered it.
             self.ask(member, ANSWER_LIMIT, async |member| cluster::revision_of(member, identity.id()).await)
                 .await?;
-            let (folder, mark) = (own.folder, Name::Disputed(own.written()));
+            let folder = own.folder;
             if !own.names().any(|name| name == mark)
                 && let Err(error) = self.with_store(move |store| store.mark(folder, mark)).await
             {
@@ -238,6 +252,7 @@ impl Backup<'_> {
             Refusal::Foreign => {
                 format!("is the backup of another cluster: it has no ancestor of lineage {}", identity.id())
             }
+            Refusal::StaleSurvivor(last) => format!("has revision {last}, which the recovered member lacks"),
             Refusal::Succeeded(heir) => {
                 format!("has the data of lineage {heir}, which has replaced this cluster")
             }
@@ -247,7 +262,8 @@ impl Backup<'_> {
             ),
         };
         let remedy = if options.for_member {
-            "restore the backup with --restore-from, or choose another --backup-to".to_owned()
+            "stop all members, move their data directories away and start them with --restore-from, or choose \
+             another --backup-to".to_owned()
         } else {
             format!(
                 "restore the backup, choose another --to, or add --accept {} if the cluster has the wanted data",

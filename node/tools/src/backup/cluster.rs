@@ -23,7 +23,7 @@ use quorate_web::proto::{
         cluster_client::ClusterClient, watch_client::WatchClient, watch_request::RequestUnion,
     },
     mvccpb::Event,
-    quoratepb::{ContentRequest, backup_client::BackupClient},
+    quoratepb::{ContentRequest, ContentResponse, backup_client::BackupClient},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +51,8 @@ pub struct Unversioned {
     pub users: Bytes,
     /// TTLs in seconds.
     pub leases: BTreeMap<LeaseId, i64>,
+    /// See [`unversioned_changes`].
+    pub changes: u64,
     pub v2_index: u64,
     pub v2_rows: std::rc::Rc<BTreeMap<Bytes, Bytes>>,
 }
@@ -79,13 +81,7 @@ pub async fn require_one(client: &Client) -> Result<()> {
 /// Also returns the revision with all acknowledged writes. Afterwards, this member has applied them.
 pub async fn identify(member: Channel) -> Result<(Identity, Revision), Status> {
     let header = reader(member.clone()).range(only("\0")).await?.into_inner().header.unwrap_or_default();
-    let request = ContentRequest { only_lineage: true, ..ContentRequest::default() };
-    let read = async {
-        let mut responses = BackupClient::new(member).content(request).await?.into_inner();
-        let head = responses.message().await?;
-        responses.trailers().await.map(|_| head.unwrap_or_default())
-    };
-    let (lineage, is_etcd) = match read.await {
+    let (lineage, is_etcd) = match head(member).await {
         Err(status) if status.code() == Code::Unimplemented => {
             (Lineage { id: Some(LineageId(header.cluster_id)), ..Lineage::default() }, true)
         }
@@ -93,6 +89,19 @@ pub async fn identify(member: Channel) -> Result<(Identity, Revision), Status> {
     };
     lineage.id.ok_or_else(|| Status::unavailable("the member has no lineage yet"))?;
     Ok((Identity { lineage, cluster: ClusterId(header.cluster_id), is_etcd }, Revision(header.revision)))
+}
+
+async fn head(member: Channel) -> Result<ContentResponse, Status> {
+    let request = ContentRequest { only_lineage: true, ..ContentRequest::default() };
+    let mut responses = BackupClient::new(member).content(request).await?.into_inner();
+    let head = responses.message().await?;
+    responses.trailers().await.map(|_| head.unwrap_or_default())
+}
+
+/// A number that rises with each acknowledged change of users, roles or v2 keys. etcd has none.
+pub async fn unversioned_changes(member: Channel) -> Result<u64, Status> {
+    reader(member.clone()).range(only("\0")).await?;
+    Ok(head(member).await?.changes)
 }
 
 /// As [`identify`], but a member of another lineage counts as unavailable.
@@ -139,6 +148,7 @@ pub async fn unversioned(
     let mut pieces =
         BackupClient::new(member).max_decoding_message_size(usize::MAX).content(request).await?.into_inner();
     let (head, mut v2_rows) = (pieces.message().await?.unwrap_or_default(), BTreeMap::new());
+    found.changes = head.changes;
     found.leases.clear();
     while let Some(piece) = pieces.message().await? {
         found.leases.extend(piece.leases.into_iter().map(|lease| (LeaseId(lease.id), lease.ttl)));

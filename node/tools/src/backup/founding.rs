@@ -41,8 +41,9 @@ pub fn restore_founder(request: &Request<'_>) -> Result<(Revision, Vec<String>)>
     ensure!(
         !is_stale(&source.branch, &target, Some(founding.cluster)),
         "--backup-to={0} has newer or different data: set --restore-from={0} without --restore-at. To go back on \
-         purpose, choose a new --backup-to",
-        settings.backup_to.as_deref().unwrap_or_default()
+         purpose, choose a new --backup-to, and set --restore-bump-revision={1}",
+        settings.backup_to.as_deref().unwrap_or_default(),
+        bump_beyond(&target, source.revision(), settings.restore_bump_revision)
     );
     if settings.restore_at.is_some() && settings.backup_to.is_none() && running.is_none() {
         ensure!(
@@ -103,12 +104,12 @@ fn open_backup(request: &Request<'_>) -> Result<(Source, Vec<Branch>)> {
     let (store, histories) = list(request, request.location)?;
     let source = selection::select(&store, &histories, moment, owner);
     let source = source.map_err(|error| anyhow!(format!("{error:#}").replace("--at ", "--restore-at ")))?;
+    let history = histories.iter().rfind(|history| Some(history.folder.lineage) == source.branch.lineage.id);
+    let history = history.context("the restored folder is not listed")?;
+    // A founder that has never run the backup is none of its owners.
+    let is_own = source.branch.belongs_to(owner) || Some(store.origin(history)?.identity.cluster) == owner;
     // The flags may be older than the growth of the cluster, and the other members may still have its data.
-    if request.founding.members.len() == 1
-        && source.branch.belongs_to(owner)
-        && let Some(history) =
-            histories.iter().rfind(|history| Some(history.folder.lineage) == source.branch.lineage.id)
-    {
+    if request.founding.members.len() == 1 && is_own {
         ensure!(
             !store.tip(history)?.is_some_and(|tip| tip.has_peers),
             "the saved cluster had several members, but --initial-cluster lists only one: list all members. To \
@@ -116,7 +117,7 @@ fn open_backup(request: &Request<'_>) -> Result<(Source, Vec<Branch>)> {
         );
     }
     // A copy with the flags of a running cluster would supersede it. Several members would restore different data.
-    let needs_quiet = source.branch.belongs_to(owner) || at.is_none() && request.founding.members.len() > 1;
+    let needs_quiet = is_own || at.is_none() && request.founding.members.len() > 1;
     if needs_quiet && request.running.is_none() {
         thread::sleep(QUIET_TIME);
         let has_grown = |now: &Branch| {

@@ -91,8 +91,8 @@ impl Store {
     }
 
     /// A forgotten flag must not turn encryption off.
-    pub(super) fn require_key_file(&self, histories: &[History]) -> Result<()> {
-        match (self.masters()?, histories.last()) {
+    pub(super) fn require_key_file(&self, continued: Option<&History>) -> Result<()> {
+        match (self.masters()?, continued) {
             (None, Some(newest)) => self.origin(newest)?.key.map_or(Ok(()), |id| self.secret(id).map(drop)),
             _ => Ok(()),
         }

@@ -116,12 +116,14 @@ impl Place {
                     read => Ok(read.map_err(failed("read", &path))?.map(Bytes::from)),
                 }
             }
-            Self::Bucket(bucket) => bucket.run("read", name, |store, key| async move {
-                match store.get(&key).await {
-                    Err(Error::NotFound { .. }) => Ok(None),
-                    found => found?.bytes().await.map(Some),
-                }
-            }),
+            Self::Bucket(bucket) => bucket
+                .run("read", name, |store, key| async move {
+                    match store.get(&key).await {
+                        Err(Error::NotFound { .. }) => Ok(None),
+                        found => found?.bytes().await.map(Some),
+                    }
+                })
+                .map_err(|error| anyhow!("{error:#}. If only the object {name} stays unreadable, delete it")),
         }
     }
 

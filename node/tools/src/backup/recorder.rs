@@ -116,6 +116,7 @@ impl Recorder {
         }
         let (status, users) =
             (found.status, (!has_chain || found.status != known.status).then(|| found.users.clone()));
+        self.tip.unversioned_changes = found.changes;
         self.known = found;
         if users.is_none() && leases.is_empty() && v2_rows.is_empty() {
             return;

@@ -185,10 +185,8 @@ impl Session<'_> {
     async fn check(&self, round: usize) -> Result<()> {
         let (asked, is_etcd) = (Clock.now().wall, self.writer.origin.identity.is_etcd);
         let (seen, status) = self.look().await?;
-        if self.backup.options.owner.is_some() {
-            let has_peers = self.backup.ask(&self.member, ANSWER_LIMIT, cluster::has_peers).await?;
-            self.recorder.borrow_mut().tip.has_peers = has_peers;
-        }
+        let has_peers = self.backup.ask(&self.member, ANSWER_LIMIT, cluster::has_peers).await?;
+        self.recorder.borrow_mut().tip.has_peers = has_peers;
         let known = self.recorder.borrow().known.clone();
         let read = async |member| cluster::unversioned(member, is_etcd, &known, status, round).await;
         let found = self.backup.ask(&self.member, READ_LIMIT, read).await?;

@@ -54,8 +54,10 @@ pub struct Origin {
 pub struct Tip {
     /// The newest known revision, and the digest of its changes.
     pub change: Option<(Revision, u64)>,
+    /// See [`super::cluster::unversioned_changes`]; 0 if unknown.
+    pub unversioned_changes: u64,
     pub confirmed: Confirmation,
-    /// Whether the cluster has several voters. Only a backup that a member runs updates this.
+    /// Whether the cluster has several voters.
     pub has_peers: bool,
 }
 
@@ -136,11 +138,16 @@ impl Store {
 
     /// From the newest intact object. It needs no key.
     pub fn origin(&self, history: &History) -> Result<Origin> {
+        // A server may answer bit rot with an error. One such object must not block the whole place.
+        let mut failed = None;
         for (_, name) in history.newest_first() {
-            if let Ok((origin, _)) = damage_of(self.get::<(Origin, Bytes)>(history.folder, name))? {
-                return Ok(origin);
+            match damage_of(self.get::<(Origin, Bytes)>(history.folder, name)) {
+                Ok(Ok((origin, _))) => return Ok(origin),
+                Ok(Err(_)) => {}
+                Err(error) => failed.replace(error).map_or(Ok(()), Err)?,
             }
         }
+        failed.map_or(Ok(()), Err)?;
         let mut unknown = Origin::default();
         unknown.identity.lineage.id = Some(history.folder.lineage);
         Ok(unknown)

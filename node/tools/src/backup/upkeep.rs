@@ -99,7 +99,8 @@ impl Session<'_> {
             let lineage = &writer.origin.identity.lineage;
             let asking =
                 backup::Writer { lineage, owner, revision: Revision(i64::MAX), has_last_change: None };
-            if let Err(Refusal::Succeeded(_)) = backup::admit(&store.branches(&others)?, &asking) {
+            let branches = store.branches(&others)?;
+            if let Err(Refusal::Succeeded(_)) = backup::admit(&branches, &asking) {
                 return Ok(None);
             }
             let mut own = own.into_iter().next().unwrap_or_default();
@@ -110,8 +111,17 @@ impl Session<'_> {
             if !expired.is_empty() {
                 own = store.history(writer.folder)?;
             }
-            let is_intact = merge(store, &writer, &own, now)?;
-            keys.map(|()| Some((is_intact && own.is_whole(), own)))
+            let is_whole = merge(store, &writer, &own, now)? && own.is_whole();
+            let late = branches.iter().filter(|other| other.belongs_to(owner) && other.written > writer.folder.began);
+            for (id, other) in late.filter_map(|other| Some((other.lineage.id?, other))) {
+                ensure!(
+                    !is_whole || lineage.fork_from(id).is_none_or(|fork| other.last <= fork.revision),
+                    "the replaced lineage {id} has saved later writes in {}, so the next restore will ask for a choice: \
+                     save its data if you need it, and delete its folder",
+                    store.location
+                );
+            }
+            keys.map(|()| Some((is_whole, own)))
         });
         let Some((is_whole, own)) = listed.await? else { return Ok(None) };
         if !is_whole && snapshot.is_some() && snapshot == self.snapshot.get() {

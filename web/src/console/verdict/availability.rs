@@ -139,7 +139,11 @@ pub(super) fn elections(evidence: &Evidence<'_>) -> Option<Finding> {
 }
 
 pub(super) fn alarms(evidence: &Evidence<'_>) -> Vec<Finding> {
-    let kinds: BTreeSet<AlarmKind> = evidence.alarms.iter().map(|alarm| alarm.kind).collect();
+    let mut kinds: BTreeSet<AlarmKind> = evidence.alarms.iter().map(|alarm| alarm.kind).collect();
+    // The member with the newer data takes no entries of the others, so its own state lacks their alarm.
+    if evidence.answers().any(|(_, report)| report.symptoms.is_superseded) {
+        kinds.insert(AlarmKind::Superseded);
+    }
     let finding = |kind: AlarmKind| {
         // An alarm for the whole cluster has the member 0.
         let raised = evidence.alarms.iter().filter(|alarm| alarm.kind == kind && alarm.member != MemberId(0));
@@ -169,7 +173,8 @@ pub(in crate::console) fn explain_alarm(kind: AlarmKind) -> (&'static str, &'sta
              clears the alarm once a majority has room.",
         ),
         AlarmKind::Superseded => (
-            "This cluster has gone back in time: another cluster or the backup has newer data. It serves no writes.",
+            "This cluster has gone back in time: a member, another cluster or the backup has newer data. It serves no \
+             writes.",
             "Read the logs of the members for the place of that data. Save a snapshot, and add these members to the \
              other cluster, or restore the backup. To keep this data instead, stop the other cluster or choose a new \
              `--backup-to`, and run `quorate alarm disarm`.",

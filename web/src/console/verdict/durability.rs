@@ -13,11 +13,16 @@ const RECENT_MS: u64 = 3_600_000;
 
 pub(super) fn backup(evidence: &Evidence<'_>) -> Option<Finding> {
     let leader = evidence.leader()?;
-    let (backup, names) = (evidence.report(leader)?.symptoms.backup?, evidence.names(&[leader]));
+    let (backup, names) = (evidence.report(leader)?.symptoms.backup, evidence.names(&[leader]));
+    let Some(backup) = backup else {
+        evidence.answers().find(|(_, report)| report.symptoms.backup.is_some())?;
+        let cause = "No backup runs, because the leader lacks `--backup-to`.";
+        return Some(Finding::new(Kind::BackupBehind, names, cause.into(), "Set this flag on all members."));
+    };
     if backup.is_refused {
         let cause = "The cluster has no backup: `--backup-to` has data that this cluster lacks.";
-        let next_step = "Read the log of the leader. Restore the backup with `--restore-from`, or choose a new \
-                         `--backup-to` if the cluster has the wanted data.";
+        let next_step = "Read the log of the leader. Start all members with empty data directories and \
+                         `--restore-from`, or choose a new `--backup-to` if the cluster has the wanted data.";
         return Some(Finding::new(Kind::BackupRefused, names, cause.into(), next_step));
     }
     let cause = if backup.behind_ms >= BEHIND_MS {

@@ -209,4 +209,8 @@ fn the_verdict_includes_backups_restores_and_replacements() {
         report.symptoms.backup = Some(BackupHealth { failing_ms: 900_000, ..BackupHealth::default() });
     });
     assert_eq!(failing.verdict().findings[0].kind, Kind::BackupBehind);
+    let went_back = busy().with(&[2, 3], |report| report.symptoms.is_superseded = true);
+    assert_eq!(went_back.verdict().findings[0].kind, Kind::Alarm);
+    let only_a_follower = busy().with(&[1], |report| report.symptoms.backup = Some(BackupHealth::default()));
+    assert_eq!(only_a_follower.verdict().findings[0].kind, Kind::BackupBehind);
 }

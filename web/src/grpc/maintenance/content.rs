@@ -33,7 +33,11 @@ impl<B: Backend> Service<B> {
         let empty = move || ContentResponse { index, ..ContentResponse::default() };
         let lineage = serde_json::to_vec(view.lineage()).expect("numbers can always be encoded").into();
         let users = if request.with_users { quorate_etcd::users_and_alarms(&view) } else { Vec::new() };
-        let head = iter::once(ContentResponse { lineage, users_and_alarms: users.into(), ..empty() });
+        // Disabling authentication raises its revision, but enabling it does not.
+        let changes =
+            index.saturating_add(2 * view.auth().revision().0 + u64::from(view.auth().is_enabled()));
+        let head =
+            iter::once(ContentResponse { lineage, changes, users_and_alarms: users.into(), ..empty() });
         if request.only_lineage {
             return Ok(stream::iter(head.map(Ok)).boxed());
         }
