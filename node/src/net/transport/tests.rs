@@ -425,8 +425,7 @@ async fn a_frame_far_above_the_default_request_limit_arrives() {
 }
 
 /// Accepts a connection as member 2, and sends nothing after the hello.
-async fn accept_as_member_2(listener: &TcpListener) -> (TcpStream, Channel) {
-    let (mut stream, _) = listener.accept().await.unwrap();
+async fn accept_as_member_2(mut stream: TcpStream) -> (TcpStream, Channel) {
     read_head(&mut stream).await;
     stream.write_all(b"HTTP/1.1 101 Switching Protocols\r\n\r\n").await.unwrap();
     let mut bytes = vec![0; MAGIC.len()];
@@ -454,7 +453,9 @@ async fn a_peer_that_stops_reading_is_reconnected() {
     let (sender, mut accepted) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         loop {
-            let _ = sender.send(accept_as_member_2(&listener).await);
+            // On a busy machine, the peer may give up a handshake. That must end only this task.
+            let ((stream, _), sender) = (listener.accept().await.unwrap(), sender.clone());
+            tokio::spawn(async move { drop(sender.send(accept_as_member_2(stream).await)) });
         }
     });
     // These connections stay open and are never read.
