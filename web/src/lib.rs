@@ -8,51 +8,43 @@
 // Unit tests play the part of the member, so `clippy.toml` does not apply to them.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod api;
 pub mod api_error;
-mod audit;
 mod auth;
 pub mod backend;
-mod call_record;
-mod console;
-mod events;
-pub mod grpc;
-mod http;
 mod limit_constants;
 mod limits;
-mod load;
-mod metrics;
-mod observations;
-mod ops;
+mod observe;
 mod options;
 pub mod proto;
-mod record;
 mod runtime;
 mod server_context;
 mod service;
-mod spans;
 pub mod url;
-mod v2;
 
-pub use audit::AuditLog;
+pub use api::console::{CONSOLE_ENDPOINTS, sampler::keep_samples, size::size_text};
+pub use api::grpc;
+pub use api::grpc::{ResponseBody, Routes};
+pub use api::http::middleware::handle_http;
+pub use api::ops::metrics::prometheus_text;
+pub use api::v2::direct::V2Keys;
 pub use auth::tokens::{JsonTokens, SignMethod, TOKEN_KEY_BYTES};
-pub use console::{CONSOLE_ENDPOINTS, sampler::keep_samples, size::size_text};
-pub use events::{FailedLogin, LogControl, ServerEvent};
-pub use grpc::{ResponseBody, Routes};
-pub use http::middleware::handle_http;
 pub use limit_constants::LIMIT_CONSTANTS;
 pub use limits::connection::{Connection, Origin, remote_addr};
-pub use metrics::{
+pub use observe::audit::AuditLog;
+pub use observe::events::{FailedLogin, LogControl, ServerEvent};
+pub use observe::metrics::{
     durations::ApplyTimer,
     request_kind::RequestKind,
     slow_request::{RequestOutcome, SlowRequest},
 };
-pub use observations::{
+pub use observe::observations::{
     Event, Observations,
     json::HexId,
     reports::AskMember,
     symptoms::{BackupHealth, ExpiringCertificate},
 };
-pub use ops::metrics::prometheus_text;
+pub use observe::spans::{FindSync, SpanSource};
 pub use options::{
     METADATA_BYTES, Options, SNAPSHOTS_MAX, STREAM_BYTES, Versions, cors::Cors, hosts::Hosts,
     v2_access::V2Access,
@@ -60,10 +52,12 @@ pub use options::{
 pub use runtime::Runtime;
 pub use server_context::ServerContext;
 pub use service::ETCD_RELEASE;
-pub use spans::{FindSync, SpanSource};
-pub use v2::direct::V2Keys;
 
-use crate::{backend::Backend, http::gateway, service::Service};
+use crate::{
+    api::{console, http::gateway, ops, v2},
+    backend::Backend,
+    service::Service,
+};
 use actix_web::web::ServiceConfig;
 
 /// The gRPC services KV, Watch, Lease, Cluster, Maintenance, Auth, Lock, Election and Health. Other paths

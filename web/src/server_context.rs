@@ -2,24 +2,26 @@
 
 use crate::{
     api_error::ApiError,
-    audit::AuditLog,
     auth::{
         passwords::Passwords,
         tokens::{JsonTokens, Tokens},
     },
-    events::{Events, LogControl, ServerEvent},
     limits::{
         Limits,
         connection::{Connection, Origin},
     },
-    load::Load,
-    metrics::{Metrics, durations::ApplyTimer},
-    observations::{
-        Observations,
-        reports::{AskMember, Reports},
+    observe::{
+        audit::AuditLog,
+        events::{Events, LogControl, ServerEvent},
+        load::Load,
+        metrics::{Metrics, durations::ApplyTimer},
+        observations::{
+            Observations,
+            reports::{AskMember, Reports},
+        },
+        spans::SpanSource,
     },
     options::Options,
-    spans::SpanSource,
 };
 use prometheus_client::registry::Registry;
 use quorate_core::types::entry::MembershipChange;

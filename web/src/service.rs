@@ -6,10 +6,7 @@
 
 use crate::{
     api_error::ApiError,
-    audit::Audit,
     backend::{Backend, Consistency, Context, Source, Status},
-    call_record::CallRecord,
-    events::WRONG_TOKEN,
     limits::{
         UNCOUNTED_BYTES,
         connection::Connection,
@@ -17,13 +14,18 @@ use crate::{
         permit::{ResponsePermit, WithPermit},
         pool::{Pool, Reservation},
     },
-    load::{
-        Counting, Sender,
-        keys::{Keys, Outcome},
+    observe::{
+        audit::Audit,
+        call_record::CallRecord,
+        events::WRONG_TOKEN,
+        load::{
+            Counting, Sender,
+            keys::{Keys, Outcome},
+        },
+        metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
+        record::Record,
     },
-    metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
     proto::etcdserverpb::{ResponseHeader, TxnRequest},
-    record::Record,
     runtime::{now, sleep, timeout_at},
     server_context::ServerContext,
 };

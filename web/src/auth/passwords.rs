@@ -121,7 +121,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
     use crate::limits::PASSWORDS_WAITING_MAX;
-    use crate::{limits::connection::Origin, metrics::counters::Traffic, options::Options};
+    use crate::{limits::connection::Origin, observe::metrics::counters::Traffic, options::Options};
     use futures::future::{join, join_all};
     use quorate_core::command::limit::Limit;
     use std::sync::atomic::{AtomicUsize, Ordering};

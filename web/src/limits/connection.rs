@@ -7,7 +7,7 @@ use crate::{
         client::{Attachment, Client, ClientId},
         pool::{Account, POOLS},
     },
-    metrics::counters::Traffic,
+    observe::metrics::counters::Traffic,
 };
 use futures::task::AtomicWaker;
 use quorate_core::{command::limit::Limit, kv::auth::UserId};

@@ -1,5 +1,5 @@
 use super::{connection::Origin, pool::*, *};
-use crate::metrics::counters::Traffic;
+use crate::observe::metrics::counters::Traffic;
 use futures::{FutureExt as _, future::join_all};
 use std::{sync::Mutex, time::Duration};
 use tokio::time::{Instant, sleep, timeout};

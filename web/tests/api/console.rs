@@ -107,7 +107,7 @@ async fn every_file_of_the_page_is_served_and_can_be_cached() {
             }
             let request = || TestRequest::get().uri(&format!("/console/{folder}{name}"));
             let (status, headers, _) = send(&local, &server, request()).await;
-            assert_eq!(status, 200, "add {folder}{name} to web/src/console/files.rs");
+            assert_eq!(status, 200, "add {folder}{name} to web/src/api/console/files.rs");
             let cached = request().insert_header(("If-None-Match", headers.get("ETag").unwrap()));
             assert_eq!(send(&local, &server, cached).await.0, 304);
         }

@@ -1,0 +1,7 @@
+//! The interfaces that clients and operators call.
+
+pub(crate) mod console;
+pub mod grpc;
+pub(crate) mod http;
+pub(crate) mod ops;
+pub(crate) mod v2;

@@ -1,0 +1,122 @@
+//! The members with their status and their recent events, alarms, and the transfer of leadership.
+
+use super::{
+    endpoint::Served,
+    reports::{self, Detail},
+    stopping::Health,
+    verdict::{Evidence, explain_alarm, judge},
+};
+use crate::{
+    api_error::ApiError,
+    backend::Backend,
+    limits::permit::WithPermit,
+    observe::{
+        audit::subject::audited,
+        observations::{
+            json::{HexId, now_ms},
+            reports::Report,
+        },
+    },
+    service::{Call, Service},
+};
+use bytes::Bytes;
+use quorate_core::command::{Alarm, RequestError};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ClusterRequest {}
+audited!("console/cluster" ClusterRequest: READS);
+
+pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, call: Call) -> Served {
+    service.require_user(&call)?;
+    let reports = reports::gather(&service, Detail::Symptoms).await;
+    let view = service.backend.current();
+    let members = view.members();
+    let name = |id| {
+        let named = members.iter().find(|member| member.id == id && !member.name.is_empty());
+        named.map_or_else(|| id.to_string(), |member| member.name.clone())
+    };
+    let status = service.backend.status();
+    let scope = view.scope(call.context.caller, Bytes::new());
+    let health = Health {
+        configuration: view.configuration(),
+        reports: &reports,
+        asked: status.raft.member,
+        name: &name,
+    };
+    let leader = health.leader();
+    let is_root = service.require_root(&call).is_ok();
+    let unstarted =
+        members.iter().filter(|member| member.client_urls.is_empty()).map(|member| member.id).collect();
+    let verdict = judge(&Evidence { health: &health, alarms: view.alarms().to_vec(), unstarted, is_root });
+    let members = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
+    let members = members.map(|(member, report)| {
+        let lag = report.as_ref().ok().zip(leader);
+        json!({
+            "id": HexId(member.id),
+            "name": name(member.id),
+            "is_learner": member.is_learner,
+            "client_urls": member.client_urls,
+            "peer_urls": member.peer_urls,
+            "status": report.as_ref().ok().map(Report::public),
+            "error": report.as_ref().err(),
+            "lag": lag.map(|(report, (_, commit_index))| commit_index.saturating_sub(report.applied_index)),
+            "may_stop": health.may_stop(member.id),
+        })
+    });
+    Ok(WithPermit::free(json!({
+        "verdict": verdict,
+        "cluster": status.cluster.to_string(),
+        "leader": leader.map(|(id, _)| HexId(id)),
+        "revision": view.revision(),
+        "compact_revision": view.compact_revision(),
+        "keys": scope.map_or(0, |scope| view.size(&scope).keys),
+        "members": members.collect::<Value>(),
+        "alarms": view.alarms().iter().map(alarm).collect::<Value>(),
+    })))
+}
+
+fn alarm(alarm: &Alarm) -> Value {
+    let (reason, next_step) = explain_alarm(alarm.kind);
+    let (alarm, member) = (alarm.kind.etcd_name(), HexId(alarm.member));
+    json!({ "alarm": alarm, "member": member, "reason": reason, "next_step": next_step })
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TimelineRequest {}
+audited!("console/timeline" TimelineRequest: READS);
+
+pub(super) async fn timeline<B: Backend>(service: Service<B>, _: TimelineRequest, call: Call) -> Served {
+    service.require_user(&call)?;
+    let reports = reports::gather(&service, Detail::Events).await;
+    let members = reports.iter().map(|(id, report)| {
+        let events = report.as_ref().map_or(&[][..], |report| &report.events);
+        json!({ "id": HexId(*id), "events": events, "error": report.as_ref().err() })
+    });
+    Ok(WithPermit::free(json!({ "now_ms": now_ms(), "members": members.collect::<Value>() })))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct MoveLeaderRequest {
+    target: HexId,
+}
+audited!("console/move-leader" MoveLeaderRequest: CHANGES, |request, subject| {
+    subject.member(request.target.0.0)
+});
+
+/// Unlike the RPC `MoveLeader`, any member serves this.
+pub(super) async fn move_leader<B: Backend>(
+    service: Service<B>,
+    request: MoveLeaderRequest,
+    call: Call,
+) -> Served {
+    service.require_root(&call)?;
+    let (leader, members) = (service.backend.status().raft.leader, service.backend.current().members());
+    let leader = members.iter().find(|member| Some(member.id) == leader).ok_or(RequestError::NoLeader)?;
+    reports::transfer(&service, leader, request.target).await.map_err(ApiError::NotTransferred)?;
+    Ok(WithPermit::free(json!({})))
+}

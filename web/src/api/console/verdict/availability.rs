@@ -1,0 +1,188 @@
+//! Findings about members that do not take part in the cluster, and about alarms.
+
+use super::{
+    evidence::Evidence,
+    finding::{Finding, Kind, plural},
+};
+use crate::observe::observations::json::HexId;
+use quorate_core::{command::AlarmKind, consensus::Trouble, types::MemberId};
+use std::collections::BTreeSet;
+
+/// Changes of the leader in five minutes that are normal: a rolling restart of three members can need three.
+const LEADER_CHANGES_MAX: u64 = 3;
+
+pub(super) fn no_leader(evidence: &Evidence<'_>) -> Option<Finding> {
+    let (down, voters) = (evidence.down(), evidence.health.configuration.voters.len());
+    // A leader without a majority has only not noticed yet.
+    let (reason, next_step) = if evidence.spare_voters(&[]).is_none() {
+        (
+            format!("{}, and a leader needs {} of {voters} voters", silent(evidence, &down), voters / 2 + 1),
+            "Start the missing members. If they run, ask one of them, and check the network between the peer \
+             URLs. If they are lost for good, see `quorate recover --help`.",
+        )
+    } else if evidence.leader().is_none() {
+        (
+            "A majority answers, but has not elected a leader".to_owned(),
+            "Wait a few seconds for the election. If it fails, read the logs of the members, and check their \
+             disks and the network between the peer URLs.",
+        )
+    } else {
+        return None;
+    };
+    let cause = format!("{reason}. Writes and linearizable reads fail.{}", why_unreached(evidence, &down));
+    Some(Finding::new(Kind::NoLeader, evidence.names(&down), cause, next_step))
+}
+
+fn silent(evidence: &Evidence<'_>, members: &[MemberId]) -> String {
+    format!("{} {} not answer", evidence.list(members), plural(members, "does", "do"))
+}
+
+fn why_unreached(evidence: &Evidence<'_>, members: &[MemberId]) -> String {
+    evidence.first_dial_error(&members.iter().map(|id| [evidence.health.asked, *id]).collect::<Vec<_>>())
+}
+
+/// A sentence about further failures; `None` without a majority.
+fn margin(evidence: &Evidence<'_>) -> Option<String> {
+    Some(match evidence.spare_voters(&[])? {
+        _ if !evidence.down().iter().any(|id| evidence.health.configuration.is_voter(*id)) => {
+            "All voters answer.".to_owned()
+        }
+        0 => "The cluster stops if one more voter fails.".to_owned(),
+        spare => format!("The cluster stops if {} more voters fail.", spare + 1),
+    })
+}
+
+pub(super) fn members_down(evidence: &Evidence<'_>) -> Option<Finding> {
+    let mut down = evidence.down();
+    down.retain(|id| !evidence.unstarted.contains(id));
+    let next_step = "Start each missing member, or read its log and check its network. Replace a member that is \
+                     lost for good: `quorate member remove`, then `quorate member add`.";
+    let cause =
+        format!("{}. {}{}", silent(evidence, &down), margin(evidence)?, why_unreached(evidence, &down));
+    (!down.is_empty()).then(|| Finding::new(Kind::MemberDown, evidence.names(&down), cause, next_step))
+}
+
+pub(super) fn members_unstarted(evidence: &Evidence<'_>) -> Option<Finding> {
+    let mut members = evidence.down();
+    members.retain(|id| evidence.unstarted.contains(id));
+    let (names, verb) = (evidence.list(&members), plural(&members, "has", "have"));
+    let cause = format!("{names} {verb} not started yet. {}", margin(evidence)?);
+    let next_step = "Start each new member. If it runs, read its log and compare its peer URLs with `quorate member \
+                     list`. If it was added by mistake, run `quorate member remove`.";
+    (!members.is_empty())
+        .then(|| Finding::new(Kind::MemberUnstarted, evidence.names(&members), cause, next_step))
+}
+
+pub(super) fn diverged(evidence: &Evidence<'_>) -> Option<Finding> {
+    let members = evidence.those(|report| report.is_diverged);
+    let cause = format!("The data of {} differs from that of the majority.", evidence.list(&members));
+    let next_step = "A diverged member serves no client until it has received correct data. Wait for this \
+                     repair, then check the disk and the memory of its machine.";
+    (!members.is_empty()).then(|| Finding::new(Kind::Diverged, evidence.names(&members), cause, next_step))
+}
+
+pub(super) fn disconnected(evidence: &Evidence<'_>) -> Option<Finding> {
+    let links = evidence.links(|from, to| evidence.misses(from, to));
+    let (members, cause) = if links.is_empty() {
+        let leader = evidence.leader()?;
+        let members = evidence.those(|report| report.leader != Some(HexId(leader)) && !report.stays_behind());
+        let (names, verb) = (evidence.list(&members), plural(&members, "does", "do"));
+        (members, format!("{names} {verb} not follow the leader {}.", evidence.list(&[leader])))
+    } else {
+        (
+            links.concat(),
+            format!(
+                "There is no connection {}.{}",
+                evidence.between(&links),
+                evidence.first_dial_error(&links)
+            ),
+        )
+    };
+    let next_step = "Check the network, the firewalls and the peer certificates of these members. Their logs \
+                     have the reason for each failed connection.";
+    (!members.is_empty())
+        .then(|| Finding::new(Kind::Disconnected, evidence.names(&members), cause, next_step))
+}
+
+pub(super) fn one_way(evidence: &Evidence<'_>) -> Option<Finding> {
+    // A round trip shows that the connection is older than the next attempt after a restart.
+    let links = evidence.links(|from, to| {
+        evidence.dial_error(from, to).is_some() && evidence.round_trip_ms(from, to).is_some_and(|ms| ms > 0.0)
+    });
+    let (between, error) = (evidence.between(&links), evidence.first_dial_error(&links));
+    let cause =
+        format!("Only one side can open connections {between}. The members still work together.{error}");
+    let next_step =
+        "Check the firewalls, the proxies and the DNS names for the peer URL that cannot be reached.";
+    (!links.is_empty())
+        .then(|| Finding::new(Kind::OneWayLink, evidence.names(&links.concat()), cause, next_step))
+}
+
+pub(super) fn lost_entries(evidence: &Evidence<'_>) -> Option<Finding> {
+    let members = evidence.those(|report| report.symptoms.trouble == Some(Trouble::CommitStalls));
+    let cause = format!(
+        "{} recently gave up the lead: heartbeats reached the other members, but entries did not.",
+        evidence.list(&members)
+    );
+    let next_step = "Large packets may get lost. Compare the MTU of these machines and of their network, and check \
+                     its bandwidth.";
+    (!members.is_empty()).then(|| Finding::new(Kind::LostEntries, evidence.names(&members), cause, next_step))
+}
+
+pub(super) fn elections(evidence: &Evidence<'_>) -> Option<Finding> {
+    let changes = evidence.answers().map(|(_, report)| report.symptoms.leader_changes).max()?;
+    let cause =
+        format!("The leader has changed {changes} times in five minutes. Writes wait during each change.");
+    let next_step = "Look for restarts and lost connections in the events of the console. If the network or the \
+                     machines pause often, raise `--election-timeout`.";
+    (changes > LEADER_CHANGES_MAX).then(|| Finding::new(Kind::Elections, Vec::new(), cause, next_step))
+}
+
+pub(super) fn alarms(evidence: &Evidence<'_>) -> Vec<Finding> {
+    let mut kinds: BTreeSet<AlarmKind> = evidence.alarms.iter().map(|alarm| alarm.kind).collect();
+    // The member with the newer data takes no entries of the others, so its own state lacks their alarm.
+    if evidence.answers().any(|(_, report)| report.symptoms.is_superseded) {
+        kinds.insert(AlarmKind::Superseded);
+    }
+    let finding = |kind: AlarmKind| {
+        // An alarm for the whole cluster has the member 0.
+        let raised = evidence.alarms.iter().filter(|alarm| alarm.kind == kind && alarm.member != MemberId(0));
+        let members: Vec<MemberId> = raised.map(|alarm| alarm.member).collect();
+        let (reason, next_step) = explain_alarm(kind);
+        let mut finding = Finding::new(Kind::Alarm, evidence.names(&members), reason.into(), next_step);
+        finding.title += &format!(" {}", kind.etcd_name());
+        if !members.is_empty() {
+            finding.cause += &format!(" The alarm was raised for {}.", evidence.list(&members));
+        }
+        finding
+    };
+    kinds.into_iter().map(finding).collect()
+}
+
+/// The reason for an alarm, and the next step.
+pub(in crate::api::console) fn explain_alarm(kind: AlarmKind) -> (&'static str, &'static str) {
+    match kind {
+        AlarmKind::NoSpace => (
+            "The data has reached its quota. The cluster serves reads and deletes, but no puts.",
+            "Delete keys, run `quorate compaction` with the newest revision, and then `quorate alarm disarm`. \
+             Or restart the members with a higher `--quota-backend-bytes`, and then disarm the alarm.",
+        ),
+        AlarmKind::DiskFull => (
+            "No majority of the members has room on its disks. The cluster serves reads and deletes, but no puts.",
+            "Enlarge the disks, or delete keys and run `quorate compaction` with the newest revision. The leader \
+             clears the alarm once a majority has room.",
+        ),
+        AlarmKind::Superseded => (
+            "This cluster has gone back in time: a member, another cluster or the backup has newer data. It serves no \
+             writes.",
+            "Read the logs of the members for the place of that data. Save a snapshot, and add these members to the \
+             other cluster, or restore the backup. To keep this data instead, stop the other cluster or choose a new \
+             `--backup-to`, and run `quorate alarm disarm`.",
+        ),
+        AlarmKind::Corrupt => (
+            "The states of the members differ, and no majority agrees on one. The cluster serves no writes.",
+            "Compare the members with `quorate endpoint hashkv --cluster`. Replace each damaged member, or \
+             restore a backup, and then run `quorate alarm disarm`.",
+        ),
+    }
+}

@@ -1,0 +1,84 @@
+//! Findings about space and certificates that will run out.
+
+use super::{
+    evidence::Evidence,
+    finding::{Finding, Kind, duration},
+};
+use crate::{api::console::size::size_text, observe::observations::reports::Report};
+use quorate_core::{command::AlarmKind, consensus::ShortageKind};
+
+/// Shares of the quota.
+const QUOTA_WARNING: f64 = 0.8;
+const QUOTA_CRITICAL: f64 = 0.95;
+
+pub(super) fn quota(evidence: &Evidence<'_>) -> Option<Finding> {
+    if evidence.alarms.iter().any(|alarm| alarm.kind.public() != AlarmKind::Corrupt) {
+        return None;
+    }
+    let share = |report: &Report| report.db_bytes as f64 / report.quota_bytes as f64;
+    let members = evidence.those(|report| {
+        // The finding about its disk describes a member at its reserve or at its default quota.
+        let is_short = report.symptoms.shortage.is_some() && report.db_bytes == report.quota_bytes;
+        report.quota_bytes > 0
+            && !is_short
+            && (share(report) >= QUOTA_WARNING || report.symptoms.full_in_s.is_some())
+    });
+    let worst = evidence.worst(&members, share)?;
+    let (names, percent, quota) =
+        (evidence.list(&members), share(worst) * 100.0, size_text(worst.quota_bytes.unsigned_abs()));
+    let mut cause = format!("The data of {names} uses {percent:.0} % of the quota of {quota}.");
+    if let Some(left_s) =
+        evidence.answers().filter_map(|(_, report)| report.symptoms.full_in_s).reduce(f64::min)
+    {
+        cause +=
+            &format!(" At this rate, the quota is full in about {}, and puts fail.", duration(left_s * 1e3));
+        cause += &evidence.busiest_writer(1.0);
+    }
+    let next_step = "Find the writers with `quorate top`. Delete keys, and run `quorate compaction` or set \
+                     `--auto-compaction-retention`. Or raise `--quota-backend-bytes`; without this flag, enlarge \
+                     the disk.";
+    Some(Finding::new(Kind::Quota, evidence.names(&members), cause, next_step).critical_if(
+        share(worst) >= QUOTA_CRITICAL
+            && (worst.symptoms.shortage.is_none() || evidence.spare_voters(&members).is_none()),
+    ))
+}
+
+/// `is_severe`: the members that have reached their reserve, or else those that come near it.
+pub(super) fn disks(evidence: &Evidence<'_>, is_severe: bool) -> Option<Finding> {
+    let short = evidence.answers().filter_map(|(id, report)| Some((id, report.symptoms.shortage?)));
+    let (members, mut sentences): (Vec<_>, Vec<_>) = short
+        .filter(|(_, shortage)| (shortage.kind >= ShortageKind::BelowReserve) == is_severe)
+        .map(|(id, shortage)| {
+            let [free, needed] = [shortage.free_bytes, shortage.needed_bytes].map(size_text);
+            (
+                id,
+                format!(
+                    "{} {}: its disk has {free} free, and needs {needed}.",
+                    evidence.list(&[id]),
+                    shortage.kind
+                ),
+            )
+        })
+        .unzip();
+    sentences.sort();
+    let next_step = "Enlarge the disk, or delete other files on it, such as the folders `aside-*` and `*.damaged-*` \
+                     of earlier repairs in the data directory. The member then catches up by itself.";
+    (!members.is_empty())
+        .then(|| Finding::new(Kind::DiskSpace, evidence.names(&members), sentences.join(" "), next_step))
+}
+
+pub(super) fn certificates(evidence: &Evidence<'_>) -> Option<Finding> {
+    let expiring =
+        evidence.answers().filter_map(|(id, report)| Some((report.symptoms.certificate.as_ref()?, id)));
+    let (first, owner) = expiring.min()?;
+    let (has_expired, time) = (first.left_s <= 0, duration(first.left_s.unsigned_abs() as f64 * 1e3));
+    let when = if has_expired { format!("expired {time} ago") } else { format!("expires in {time}") };
+    let mut cause = format!("The certificate {} of {} {when}.", first.file, evidence.list(&[owner]));
+    let members = evidence.those(|report| report.symptoms.certificate.is_some());
+    if members.len() > 1 {
+        cause += &format!(" {} need new certificates.", evidence.list(&members));
+    }
+    let next_step = "New connections fail with an expired certificate. Replace the files; the member needs no \
+                     restart. If the member has generated the certificate, delete the file and restart the member.";
+    Some(Finding::new(Kind::Certificate, evidence.names(&members), cause, next_step).critical_if(has_expired))
+}

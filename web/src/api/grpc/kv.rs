@@ -1,0 +1,271 @@
+//! KV: validates requests, serves reads, proposes writes, and returns the replies.
+
+pub(crate) mod slices;
+
+use crate::{
+    api::grpc::{convert, responses::Responses},
+    api_error::ApiError,
+    backend::{Backend, Consistency},
+    limits::{UNCOUNTED_BYTES, pool::Pool},
+    observe::{
+        load::keys::{Keys, Outcome},
+        metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
+        record::Record,
+    },
+    proto::{
+        encoded::{self, Response},
+        etcdserverpb as pb,
+    },
+    runtime::now,
+    service::{Call, INLINE_BYTES, SLICE_BYTES, Service, WHOLE_RESPONSE_BYTES, paced_slices},
+};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture};
+use prost::Message as _;
+use quorate_core::{
+    command::{Compact, Op, OpReply, Range, RequestError, SortTarget, Txn},
+    kv::mvcc::Meter,
+    machine::View,
+    types::Revision,
+};
+use slices::Slices;
+use std::sync::Arc;
+use tonic::Status;
+
+/// The usual size of a chunk of a `RangeStream`. The last value of a chunk may exceed it.
+const CHUNK_BYTES: u64 = 128 << 10;
+/// The size of a long reply is estimated from this many keys.
+const SAMPLED_KEYS: i64 = 64;
+
+impl<B: Backend> Service<B> {
+    pub(crate) async fn range(&self, request: pb::RangeRequest, call: &Call) -> Result<OpReply, ApiError> {
+        let range = self.validate_range(request, call)?;
+        let mut record = self.record(RequestKind::Range, KeyPrefix::new(&range.range.key), call);
+        let mut counting = self.count(Keys::at(&range.range.key), call);
+        let reply = async {
+            let view = self.range_view(&range, &mut record).await?;
+            let range_begun = *record.range_begun.insert(now());
+            let waited = (!range.serializable).then(|| range_begun - call.begun);
+            let reply = self.evaluate(view, Op::Range(range), INLINE_BYTES, call).await?;
+            // Long lists must not cause their own pacing.
+            if let Some(waited) = waited.filter(|_| reply.is_complete()) {
+                self.server.limits().observe_small(false, waited);
+            }
+            Ok(reply)
+        };
+        let reply = reply.await;
+        counting.end(reply.as_ref().map_or(Outcome::Failed, Outcome::of_op));
+        record.end(reply)
+    }
+
+    /// Evaluates a read, with at most `reply_bytes` in its reply. The worker tries it first. If one slice is
+    /// not enough, the read begins again, in turns.
+    async fn evaluate(
+        &self,
+        view: Arc<View<B::Reader>>,
+        op: Op,
+        reply_bytes: u64,
+        call: &Call,
+    ) -> Result<OpReply, ApiError> {
+        let (limits, connection) = (self.server.limits(), call.connection.as_ref());
+        let room = limits.claim(Pool::Responses, connection).room().max(UNCOUNTED_BYTES);
+        let meter = Meter::new(INLINE_BYTES, reply_bytes.min(room as u64));
+        if let Some(reply) = view.read(&op, meter).now_or_never() {
+            return Ok(reply?);
+        }
+        let (sort_bytes, meter) =
+            (view.sort_bytes(&op), Meter::new(SLICE_BYTES, reply_bytes.min(UNCOUNTED_BYTES as u64)));
+        // Many lists that begin together would otherwise take all processors to add up their sizes.
+        let estimated_bytes = Self::estimate_reply_bytes(&view, &op).unwrap_or(0);
+        let read = async move { view.read(&op, meter).await }.boxed();
+        self.read_in_turns(sort_bytes as usize, estimated_bytes, call, read).await
+    }
+
+    /// Estimates the reply to a range from its first keys, without reading a value. `None` for a txn or a filter.
+    fn estimate_reply_bytes(view: &View<B::Reader>, op: &Op) -> Option<u64> {
+        let range = match op {
+            Op::Range(range) if !range.is_filtered() => range,
+            _ => return None,
+        };
+        let sample = Op::Range(Range { limit: SAMPLED_KEYS, sort_target: SortTarget::Key, ..range.clone() });
+        let Ok(OpReply::Range(sample)) = view.read(&sample, Meter::new(INLINE_BYTES, 0)).now_or_never()?
+        else {
+            return None;
+        };
+        let keys = if range.limit > 0 { sample.count.min(range.limit) } else { sample.count };
+        let mean_bytes = sample.unread?.bytes() / sample.count.clamp(1, SAMPLED_KEYS).unsigned_abs();
+        Some(mean_bytes.saturating_mul(keys.unsigned_abs()))
+    }
+
+    async fn read_in_turns(
+        &self,
+        sort_bytes: usize,
+        reply_bytes: u64,
+        call: &Call,
+        read: BoxFuture<'static, Result<OpReply, RequestError>>,
+    ) -> Result<OpReply, ApiError> {
+        let pool = if sort_bytes > WHOLE_RESPONSE_BYTES { Pool::Results } else { Pool::Responses };
+        let sorting = self.server.limits().claim(pool, call.connection.as_ref());
+        let work = async move {
+            let _sorting = sorting.wait_for(sort_bytes).await;
+            read.await
+        };
+        Ok(Box::pin(call.in_turns(&self.server, paced_slices(reply_bytes), work.boxed())).await??)
+    }
+
+    /// The gRPC response with a reply.
+    pub(super) fn respond(&self, reply: OpReply, call: &Call) -> Result<Responses, ApiError> {
+        let header = self.header(reply.revision());
+        if !reply.is_complete() {
+            let slices = Slices::protobuf(header, reply);
+            return Responses::in_pieces(slices.bytes, slices.frames(self, call).err_into().boxed());
+        }
+        let count = |bytes| self.server.limits().count_response(call.connection.as_ref(), bytes);
+        match convert::response(header, reply) {
+            Response::Range(response) => Responses::one(&response, count),
+            Response::Put(response) => Responses::one(&response, count),
+            Response::DeleteRange(response) => Responses::one(&response, count),
+            Response::Txn(response) => Responses::one(&response, count),
+        }
+    }
+
+    /// Streams a range in chunks that all belong to one revision. As in etcd, the stream ends if that revision is
+    /// compacted, or if the caller loses its permission.
+    pub(super) async fn range_stream(
+        &self,
+        request: pb::RangeRequest,
+        call: &Call,
+    ) -> Result<Responses, ApiError> {
+        let range = self.validate_range(request, call)?;
+        if !range.is_in_key_order() {
+            return Err(ApiError::StreamSorted);
+        }
+        if range.is_filtered() {
+            return Err(ApiError::StreamFiltered);
+        }
+        let mut counting = self.count(Keys::at(&range.range.key), call);
+        let view = self.range_view(&range, &mut Record::begin(&self.server, call, None)).await?;
+        let revision = if range.revision.0 > 0 { range.revision } else { view.revision() };
+        let (backend, caller, keys) = (self.backend.clone(), call.context.caller, range.range.clone());
+        let reply = self.evaluate(view, Op::Range(range), 0, call).await?;
+        counting.end(Outcome::of_op(&reply));
+        let slices = Slices::protobuf(self.header(reply.revision()), reply).stream(self, call, CHUNK_BYTES);
+        let chunks = slices.map(move |slice| {
+            let view = backend.current();
+            view.auth().check_read(caller, &keys)?;
+            if revision < view.compact_revision() {
+                return Err(ApiError::from(RequestError::Compacted));
+            }
+            slice
+        });
+        let chunks = chunks
+            .map_err(Status::from)
+            .map_ok(|slice| (encoded::RangeStreamResponse { range_response: slice.response }, slice.permit));
+        Ok(Responses::many_with_permits(chunks))
+    }
+
+    pub(crate) async fn put(&self, request: pb::PutRequest, call: &Call) -> Result<OpReply, ApiError> {
+        self.admit(call, false)?;
+        let bytes = request.encoded_len();
+        Ok(OpReply::Put(self.validate_and_propose(convert::put(request), bytes, call).await?))
+    }
+
+    pub(crate) async fn delete_range(
+        &self,
+        request: pb::DeleteRangeRequest,
+        call: &Call,
+    ) -> Result<OpReply, ApiError> {
+        self.admit(call, false)?;
+        let bytes = request.encoded_len();
+        Ok(OpReply::DeleteRange(
+            self.validate_and_propose(convert::delete_range(request), bytes, call).await?,
+        ))
+    }
+
+    pub(crate) async fn txn(&self, request: pb::TxnRequest, call: &Call) -> Result<OpReply, ApiError> {
+        self.admit(call, false)?;
+        let bytes = request.encoded_len();
+        self.run_txn(convert::txn(request, self.server.options().max_txn_ops)?, bytes, call).await
+    }
+
+    /// Runs a validated transaction. `bytes`: size of the request.
+    pub(super) async fn run_txn(&self, txn: Txn, bytes: usize, call: &Call) -> Result<OpReply, ApiError> {
+        if let Some(consistency) = read_only_consistency(&txn) {
+            return self.read_txn(txn, consistency, call).await;
+        }
+        let mut reply = OpReply::Txn(self.propose(txn, bytes, call).await?);
+        let sort_bytes =
+            reply.deferred().iter().filter_map(|range| Some(range.unread.as_ref()?.sort_bytes())).max();
+        let Some(sort_bytes) = sort_bytes else { return Ok(reply) };
+        let (view, meter) = (self.backend.current(), Meter::new(SLICE_BYTES, UNCOUNTED_BYTES as u64));
+        self.read_in_turns(
+            sort_bytes as usize,
+            0,
+            call,
+            async move { view.resume(reply, meter).await }.boxed(),
+        )
+        .await
+    }
+
+    pub(crate) async fn compact(
+        &self,
+        request: pb::CompactionRequest,
+        call: &Call,
+    ) -> Result<pb::CompactionResponse, ApiError> {
+        self.admit_root(call)?;
+        let bytes = request.encoded_len();
+        let compact = Compact { revision: Revision(request.revision), physical: request.physical };
+        let revision = self.validate_and_propose(compact, bytes, call).await?;
+        if compact.physical {
+            self.backend.compacted_physically(compact.revision, call.context).await?;
+        }
+        Ok(pb::CompactionResponse { header: self.header(revision) })
+    }
+
+    fn validate_range(&self, request: pb::RangeRequest, call: &Call) -> Result<Range, ApiError> {
+        self.admit(call, request.serializable)?;
+        Ok(convert::range(request)?)
+    }
+
+    async fn range_view(
+        &self,
+        range: &Range,
+        record: &mut Record<'_>,
+    ) -> Result<Arc<View<B::Reader>>, ApiError> {
+        let consistency =
+            if range.serializable { Consistency::Serializable } else { Consistency::Linearizable };
+        let view = self.recorded_view(consistency, record).await?;
+        view.auth().check_read(record.call.context.caller, &range.range)?;
+        self.server.metrics().counters.ranges.inc();
+        Ok(view)
+    }
+
+    async fn read_txn(&self, txn: Txn, consistency: Consistency, call: &Call) -> Result<OpReply, ApiError> {
+        let mut record = self.record(RequestKind::ReadonlyTxn, KeyPrefix::of_txn(&txn), call);
+        let mut counting = self.count(Keys::of_txn(&txn), call);
+        let reply = async {
+            let view = self.recorded_view(consistency, &mut record).await?;
+            view.check_may_read(call.context.caller, &txn)?;
+            self.evaluate(view, Op::Txn(txn), UNCOUNTED_BYTES as u64, call).await
+        };
+        let reply = reply.await;
+        counting.end(reply.as_ref().map_or(Outcome::Failed, Outcome::of_op));
+        if let Ok(OpReply::Txn(reply)) = &reply {
+            self.server.metrics().counters.ranges.inc_by(reply.responses.len() as u64);
+        }
+        record.end(reply)
+    }
+}
+
+/// Returns the consistency that a read-only transaction needs, or `None` if it writes and must go through the
+/// Raft log. An empty transaction needs no leader.
+fn read_only_consistency(txn: &Txn) -> Option<Consistency> {
+    let mut consistency = Consistency::Serializable;
+    for op in txn.success.iter().chain(&txn.failure) {
+        match op {
+            Op::Range(range) if range.serializable => {}
+            Op::Range(_) => consistency = Consistency::Linearizable,
+            Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_) => return None,
+        }
+    }
+    Some(consistency)
+}
