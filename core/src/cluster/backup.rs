@@ -39,7 +39,8 @@ pub struct Writer<'a> {
     pub owner: Option<Owner>,
     /// From a linearizable read that began after the branches were listed.
     pub revision: Revision,
-    /// Whether the cluster has the last change of its branch. `None` if they cannot be compared.
+    /// Whether the cluster has the last change of its branch, or of its parent's if it was recovered and has no
+    /// branch yet. `None` if they cannot be compared.
     pub has_last_change: Option<bool>,
 }
 
@@ -84,7 +85,6 @@ impl Branch {
     /// A drill beside a stopped cluster looks like a move to other machines.
     fn may_be_drill_of(&self, earlier: &Self) -> bool {
         !self.owners.is_empty()
-            && !earlier.owners.is_empty()
             && !earlier.owners.iter().any(|owner| self.owners.contains(owner))
             && self.fork_from(earlier).is_none_or(|fork| fork.log.is_none())
     }
@@ -115,9 +115,13 @@ pub fn admit(branches: &[Branch], writer: &Writer<'_>) -> Result<(), Refusal> {
     }
     let recoveries = || writer.lineage.forks.iter().take_while(|fork| fork.log.is_some());
     let is_ahead = |branch: &&Branch| {
-        recoveries().any(|fork| fork.parent == branch.lineage.id && fork.revision < branch.last)
+        recoveries()
+            .filter(|fork| fork.parent == branch.lineage.id)
+            .any(|fork| fork.revision < branch.last || writer.has_last_change == Some(false))
     };
-    if let Some(parent) = living(branches.iter()).into_iter().find(is_ahead).filter(|_| own.is_none()) {
+    // Only a later ancestor shows that an operator has given up the commits of an earlier one. A drill does not.
+    let ancestors = living(branches.iter().filter(|branch| descends(writer.lineage, &branch.lineage)));
+    if let Some(parent) = ancestors.into_iter().find(is_ahead).filter(|_| own.is_none()) {
         return Err(Refusal::StaleSurvivor(parent.last));
     }
     match own {
@@ -142,13 +146,13 @@ fn living<'a>(branches: impl Iterator<Item = &'a Branch> + Clone) -> Vec<&'a Bra
 /// The branches that may have the newest data for a restore by `owner`. If there are several, a person must choose.
 #[must_use]
 pub fn newest(branches: &[Branch], owner: Option<Owner>) -> Vec<&Branch> {
-    if owner.is_none() {
+    let mut found = living(branches.iter().filter(|branch| branch.belongs_to(owner)));
+    if found.is_empty() {
         let has_ended = |branch: &Branch| {
             branches.iter().any(|later| later.ends(branch) && !later.may_be_drill_of(branch))
         };
         return branches.iter().filter(|branch| !has_ended(branch)).collect();
     }
-    let mut found = living(branches.iter().filter(|branch| branch.belongs_to(owner)));
     // A branch of another owner is only a drill if the own cluster has continued beside it.
     let is_drill =
         |other: &Branch| found.iter().any(|own| !other.ends(own) && !descends(&own.lineage, &other.lineage));
@@ -194,6 +198,7 @@ pub fn bump_beyond(branches: &[Branch], revision: Revision, bump: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{cluster::lineage::KeptLog, types::LogId};
     use alloc::vec;
 
     const OWN: Owner = ClusterId(1);
@@ -255,6 +260,25 @@ mod tests {
         assert_eq!(newest(&[first(10), restored(OWN)], None), [&restored(OWN)]);
         assert_eq!([newest(&drill, None).len(), newest(&moved, Some(OWN)).len()], [2, 2]);
         assert_eq!(newest(&[first(30), restored(OWN)], Some(OWN)), [&restored(OWN)]);
+    }
+
+    #[test]
+    fn a_drill_does_not_replace_a_backup_that_no_member_runs() {
+        let place = [Branch { owners: Vec::new(), ..first(10) }, restored(OTHER)];
+        assert_eq!([newest(&place, None).len(), newest(&place, Some(OWN)).len()], [2, 2]);
+        assert_eq!(newest(&place, Some(OTHER)), [&place[1]]);
+    }
+
+    #[test]
+    fn a_stale_survivor_is_refused_also_after_a_drill() {
+        let decide = |revision, has_last_change| {
+            let log = Some(KeptLog { cluster: OWN, end: LogId::default() });
+            let forks = vec![Fork { parent: Some(LineageId(1)), revision: Revision(revision), log }];
+            let lineage = Lineage { id: Some(LineageId(3)), forks, ..Lineage::default() };
+            admit(&[first(10), restored(OTHER)], &Writer { has_last_change, ..writer(&lineage) })
+        };
+        assert_eq!([decide(4, None), decide(5, Some(false))], [Err(Refusal::StaleSurvivor(Revision(5))); 2]);
+        assert_eq!(decide(5, None), Ok(()));
     }
 
     #[test]

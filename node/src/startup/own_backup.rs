@@ -217,8 +217,8 @@ impl Supervisor {
         tracing::error!(
             target: "quorate", to,
             "the backup has newer data than this cluster, so the alarm CORRUPT stops all writes. Stop all members, \
-             move their data directories away, and start them with --restore-from. To keep this data instead, \
-             choose a new --backup-to and run `quorate alarm disarm`"
+             move their data directories away, and start them with --restore-from and \
+             --initial-cluster-state=new. To keep this data instead, choose a new --backup-to and run `quorate alarm disarm`"
         );
         let raise = Proposal::Alarm(AlarmChange { alarm, active: true });
         // After a failure, the next child finds the same proof.

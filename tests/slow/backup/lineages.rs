@@ -103,6 +103,18 @@ async fn an_old_disk_that_lacks_only_a_role_raises_the_alarm() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_survivor_that_lacks_only_a_role_raises_the_alarm() -> Result<()> {
+    let mut cluster = start().await?;
+    let old = stop_and_copy(&mut cluster)?;
+    cluster.start_all().await?;
+    programs::run_quorate(&["role", "add", "reader", "--endpoints", &cluster.address])?;
+    wait_saved_by(&cluster).await?;
+    cluster.members[0].arguments.push("--force-new-cluster".into());
+    go_back(&mut cluster, &old).await?;
+    cluster.members[0].wait_logged(&["the recovered member lacks"]).await.map(drop)
+}
+
+#[tokio::test]
 async fn a_stale_place_or_moment_is_not_restored() -> Result<()> {
     for flag in ["--backup-to", "--restore-at"] {
         let mut cluster = start().await?;

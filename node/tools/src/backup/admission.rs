@@ -50,6 +50,8 @@ struct Found {
     tip: Option<Tip>,
     /// That of the newest readable object.
     readable: Tip,
+    /// The saved value of [`cluster::unversioned_changes`] that the cluster must have reached.
+    unversioned_changes: u64,
     /// The reason why the data key of `own` cannot be decrypted.
     key_problem: Option<String>,
     fresh: Folder,
@@ -68,21 +70,27 @@ impl Found {
             histories.iter().rfind(|history| identity.lineage.fork_from(history.folder.lineage).is_some());
         store.require_key_file(own.as_ref().or(ancestor))?;
         let own = own.unwrap_or_else(|| History::new(fresh, Vec::new()));
-        let newest = own
-            .newest_first()
-            .first()
-            .map(|(_, name)| damage_of(store.read(own.folder, *name)))
-            .transpose()?;
+        let newest_name = own.newest_first().first().map(|(_, name)| *name);
+        let newest = newest_name.map(|name| damage_of(store.read(own.folder, name))).transpose()?;
         let origins = histories.iter().map(|history| store.origin(history)).collect::<Result<Vec<_>>>()?;
         let last = histories.last().map_or(fresh, |history| history.folder);
         let (origin, tip) = (store.origin(&own)?, newest.and_then(Result::ok).map(|body| body.tip));
         let readable = if tip.is_some() { tip } else { store.tip(&own)? };
+        // A recovery keeps the count of its parent. A restore may have chosen an earlier moment.
+        let mut recoveries = identity.lineage.forks.iter().take_while(|fork| fork.log.is_some());
+        let parent =
+            ancestor.filter(|history| recoveries.any(|fork| fork.parent == Some(history.folder.lineage)));
+        let counted = match parent {
+            Some(parent) if newest_name.is_none() => store.tip(parent)?,
+            _ => readable,
+        };
         let key = origin.key.map(|id| damage_of(store.data_key(id))).transpose()?;
         Ok(Self {
             branches: store.branches(&histories)?,
             origin,
             tip,
             readable: readable.unwrap_or_default(),
+            unversioned_changes: counted.map_or(0, |tip| tip.unversioned_changes),
             key_problem: key.and_then(Result::err),
             has_cluster_id: origins.iter().any(|origin| origin.identity.cluster == identity.cluster),
             code: format!("{:08x}", xxh3_64(format!("{lineage} {last}").as_bytes()) >> 32),
@@ -209,7 +217,7 @@ impl Backup<'_> {
         let (mut has_last_change, mut mark) =
             (self.has_last_change(member, revision, found).await?, Name::Disputed(own.written()));
         if has_last_change != Some(false) {
-            let least = found.readable.unversioned_changes;
+            let least = found.unversioned_changes;
             if least > 0 && self.ask(member, ANSWER_LIMIT, cluster::unversioned_changes).await? < least {
                 (has_last_change, mark) = (Some(false), LASTING_DISPUTE);
             } else if own.names().any(|name| name == LASTING_DISPUTE) {
@@ -252,7 +260,9 @@ impl Backup<'_> {
             Refusal::Foreign => {
                 format!("is the backup of another cluster: it has no ancestor of lineage {}", identity.id())
             }
-            Refusal::StaleSurvivor(last) => format!("has revision {last}, which the recovered member lacks"),
+            Refusal::StaleSurvivor(last) => {
+                format!("has changes that the recovered member lacks, up to revision {last}")
+            }
             Refusal::Succeeded(heir) => {
                 format!("has the data of lineage {heir}, which has replaced this cluster")
             }
@@ -262,8 +272,9 @@ impl Backup<'_> {
             ),
         };
         let remedy = if options.for_member {
-            "stop all members, move their data directories away and start them with --restore-from, or choose \
-             another --backup-to".to_owned()
+            "stop all members, move their data directories away and start them with --restore-from and \
+             --initial-cluster-state=new, or choose another --backup-to"
+                .to_owned()
         } else {
             format!(
                 "restore the backup, choose another --to, or add --accept {} if the cluster has the wanted data",
