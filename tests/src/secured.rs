@@ -75,14 +75,21 @@ pub fn show_to_peers(member: &mut Member, pair: &Pair) {
 
 /// Configures members that require certificates of the authority from each other, without starting them.
 pub fn prepare_peers(server: Server, size: usize, authority: &Authority, flags: &[&str]) -> Result<Cluster> {
-    let mut cluster = Cluster::prepare(server, size, &[&["--peer-client-cert-auth"], flags].concat())?;
+    let mut cluster = Cluster::prepare(server, size, flags)?;
+    require_peer_certificates(&mut cluster, authority)?;
+    Ok(cluster)
+}
+
+/// Lets members that have not started require certificates of the authority from each other.
+pub fn require_peer_certificates(cluster: &mut Cluster, authority: &Authority) -> Result<()> {
     let pair = authority.issue("member")?;
     for member in &mut cluster.members {
+        member.arguments.insert(0, "--peer-client-cert-auth".into());
         use_https_for_peers(member);
         show_to_peers(member, &pair);
         member.set("--peer-trusted-ca-file", &authority.ca());
     }
-    Ok(cluster)
+    Ok(())
 }
 
 /// Starts the members with TLS for clients, and returns such a client of each.

@@ -3,30 +3,28 @@
 //! A [`Plan`] describes a load, [`objects`] writes its keys, [`watchers`] checks their events, and [`run()`]
 //! measures the members meanwhile. [`pages`] is a case of its own, without a load.
 
+mod members;
 mod objects;
 mod pages;
 mod run;
 mod watchers;
 
 use super::{
-    Contestant, Limited, Options, Section, Session,
-    report::{Measure, Row},
+    Options, Section, Session,
+    report::{Measure, Row, number},
 };
 use bytes::Bytes;
 use futures::future::join_all;
 use harness::prelude::*;
 use objects::{Choice, Kind};
 
-/// Larger than any case, so that only the disk limits a server.
-const QUOTA: [&str; 2] = ["--quota-backend-bytes", "274877906944"];
-/// A smoke run starts many single members, and etcd would wait for its election each time.
-const QUICK_ELECTION: [&str; 4] = ["--heartbeat-interval", "10", "--election-timeout", "100"];
 /// The period of compactions in Kubernetes.
 const PERIOD: Duration = Duration::from_secs(300);
 /// Long enough for two compactions, of which only the second one frees revisions of the load.
 const DURATION: Duration = Duration::from_secs(660);
-/// The assumed rate of clients without a pause, to estimate the disk space.
-const HIGHEST_RATE: u32 = 10_000;
+/// The writes that count as one second for clients without a pause. A faster server ends earlier instead of
+/// writing more, so the disks of all servers hold the same history.
+const TABLE_RATE: u32 = 2_000;
 /// Maximum number of pending writes at a fixed rate. An API server has such a limit, too.
 const PENDING_MAX: usize = 1_000;
 
@@ -47,7 +45,7 @@ impl Values {
 
 #[derive(Clone, Copy, Debug)]
 enum Work {
-    /// Clients write as fast as they can.
+    /// Clients write as fast as they can. The times are those at [`TABLE_RATE`].
     Table {
         period: Duration,
         duration: Duration,
@@ -117,11 +115,18 @@ pub async fn run(session: &mut Session<'_>) -> Result<()> {
 async fn measure(session: &Session<'_>, &(id, work, values): &Case, size: usize) -> Row<Vec<Measure>> {
     let options = session.options;
     let plan = Plan::new(work, values, options);
-    let details = [
-        plan.as_ref().map(|plan| format!(" for {:?}", plan.duration)),
-        options.memory_mib.map(|mib| format!(" in {mib} MiB")),
-    ];
-    let name = format!("{id}{}", details.into_iter().flatten().collect::<String>());
+    let load = match (work, &plan) {
+        (Work::Table { .. }, Some(plan)) => {
+            format!("{} writes", number(plan.writes_in(plan.duration) as f64))
+        }
+        (Work::Hour { nodes, .. }, Some(plan)) => {
+            format!("{} nodes for {:?}", number(nodes.into()), plan.duration)
+        }
+        _ => "pages of a list".into(),
+    };
+    let text = if values == Values::Pods { "like pods" } else { "that do not compress" };
+    let limit = options.memory_mib.map(|mib| format!(" in {mib} MiB")).unwrap_or_default();
+    let name = format!("{load}, values {text}{limit}");
     let mut row = session.row(id, &name, size);
     let once = async |at: usize| match &plan {
         Some(plan) => Box::pin(run::measure(session, &session.contestants[at], size, plan)).await,
@@ -129,12 +134,6 @@ async fn measure(session: &Session<'_>, &(id, work, values): &Case, size: usize)
     };
     session.alternate(&mut row, options.rounds(1), once).await;
     row
-}
-
-async fn start(options: &Options, contestant: &Contestant, size: usize) -> Result<Limited> {
-    let election: &[&str] = if options.smoke && size == 1 { &QUICK_ELECTION } else { &[] };
-    let memory_bytes = options.memory_mib.map(|mib| u64::from(mib) << 20);
-    contestant.start_within(size, &[&QUOTA, election].concat(), memory_bytes).await
 }
 
 /// The keys and the load of one case.
@@ -164,8 +163,8 @@ impl Plan {
         let (kinds, pace, period, duration, watches) = match work {
             Work::Table { period, duration } => {
                 let kinds = vec![
-                    kind("pods", 100_000, 10_000, HIGHEST_RATE / 2, Choice::Random),
-                    kind("leases", 5_000, 500, HIGHEST_RATE / 2, Choice::Random),
+                    kind("pods", 100_000, 10_000, TABLE_RATE / 2, Choice::Random),
+                    kind("leases", 5_000, 500, TABLE_RATE / 2, Choice::Random),
                 ];
                 let watches = vec![vec![objects::ROOT.into()]; 3];
                 (kinds, Pace::Clients(64, Duration::ZERO), period, duration, watches)
@@ -191,6 +190,15 @@ impl Plan {
         // etcd keeps thousands of log entries in memory, so large ones would make it look worse than it is.
         let fill_bytes = if matches!(work, Work::Table { .. }) { 0 } else { 100_000 };
         Some(Self { kinds, values, pace, period, duration, watches, events_per_lease, fill_bytes })
+    }
+
+    /// The number of writes that are planned for this time.
+    fn writes_in(&self, time: Duration) -> usize {
+        let rate = match self.pace {
+            Pace::Clients(..) => TABLE_RATE,
+            Pace::PerSecond(rate) => rate,
+        };
+        (time * rate).as_secs() as usize
     }
 
     /// The live values and the longest history of one member, without compression.

@@ -74,7 +74,7 @@ struct Store {
 
 impl Store {
     async fn fill(contestant: &Contestant, keys: usize, memory_bytes: Option<u64>) -> Result<Self> {
-        let member = contestant.start_within(1, &QUOTA, memory_bytes).await?;
+        let member = Limited::start(contestant.prepare(1, &QUOTA)?, memory_bytes).await?;
         let puts = |txn: usize| {
             (txn * PUTS_PER_TXN..).take(PUTS_PER_TXN).map(|number| message::op(put(number, keys)))
         };

@@ -1,5 +1,5 @@
 //! Measures etcd and Quorate in turns, and writes one report: [`kubernetes`], [`speed`], [`footprint`],
-//! [`large`] and [`never_stops`]. docs/testing/benchmark.md describes the method.
+//! [`large`] and [`never_stops`]. docs/testing/benchmark-method.md describes the method.
 
 mod console;
 mod disk;
@@ -9,6 +9,7 @@ mod footprint;
 mod kubernetes;
 mod large;
 mod maintenance;
+mod manual;
 mod never_stops;
 mod page;
 mod report;
@@ -69,7 +70,8 @@ pub struct Options {
     /// Number of rounds, each with one run for each server [default: 3 for speed rows, 100 for large, else 1]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: Option<u16>,
-    /// Duration of one run [default: 2 for speed rows, 0.3 for large, 60 or 660 for the loads of kubernetes]
+    /// Duration of one run [default: 2 for speed rows, 0.3 for large, 60 or 660 for the loads of kubernetes].
+    /// A row "table" does 2,000 writes for each of these seconds, as fast as it can.
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
     /// Duration of the never-stops events that have no end of their own, such as stalled watches.
@@ -93,6 +95,10 @@ pub struct Options {
     /// Measure nothing, and make one report of these JSON files. Rows of later files replace earlier ones.
     #[arg(long, num_args = 1.., value_name = "JSON")]
     merge: Vec<PathBuf>,
+    /// Also replace the benchmark page of the manual and its charts. With --merge and one file, publishes an
+    /// earlier run.
+    #[arg(long, conflicts_with_all = ["smoke", "v2", "secure", "before", "without_etcd"])]
+    publish: bool,
 }
 
 /// Measurements that are not part of the report.
@@ -168,6 +174,10 @@ fn names(given: &str, id: &str) -> bool {
 async fn main() -> Result<()> {
     let options = <Options as clap::Parser>::parse();
     options.check_rows()?;
+    ensure!(
+        !options.publish || options.merge.len() <= 1,
+        "--publish shows one run: give --merge only one file"
+    );
     if options.merge.is_empty() && std::env::var_os("QUORATE").is_none() {
         programs::build_quorate(if options.smoke { "release" } else { "production" })?;
     }
@@ -197,6 +207,10 @@ async fn run(options: &Options) -> Result<()> {
     eprintln!("\nthe report is in {}.md, .json and .html", output.display());
     eprintln!("benchmark rows: {passed} passed, {failed} failed (figures are printed but not checked)");
     ensure!(failed == 0, "{failed} rows of Quorate did not work");
+    if options.publish {
+        manual::publish(&report, &programs::workspace().join("docs"))?;
+        eprintln!("replaced docs/testing/benchmark.md and docs/images/benchmark");
+    }
     Ok(())
 }
 
@@ -274,10 +288,19 @@ impl Contestant {
         cluster.start_all().await?;
         Ok(cluster)
     }
+}
 
+/// A cluster with the memory limits of its members. The members must end first, so the order of the fields
+/// matters.
+struct Limited {
+    cluster: Cluster,
+    limits: Vec<MemoryLimit>,
+}
+
+impl Limited {
     /// Starts each member in a control group of its own, if there is a limit.
-    async fn start_within(&self, size: usize, flags: &[&str], memory_bytes: Option<u64>) -> Result<Limited> {
-        let mut limited = Limited { cluster: self.prepare(size, flags)?, limits: Vec::new() };
+    async fn start(cluster: Cluster, memory_bytes: Option<u64>) -> Result<Self> {
+        let mut limited = Self { cluster, limits: Vec::new() };
         if let Some(bytes) = memory_bytes {
             for member in &mut limited.cluster.members {
                 limited.limits.push(MemoryLimit::set(member, bytes)?);
@@ -286,13 +309,6 @@ impl Contestant {
         limited.cluster.start_all().await?;
         Ok(limited)
     }
-}
-
-/// A cluster with the memory limits of its members. The members must end first, so the order of the fields
-/// matters.
-struct Limited {
-    cluster: Cluster,
-    limits: Vec<MemoryLimit>,
 }
 
 /// One execution of the benchmark.

@@ -138,7 +138,7 @@ async fn prepare(
     sizes: Sizes,
 ) -> Result<Limited> {
     let memory_bytes = sizes.little_memory_bytes.filter(|_| store == Store::LittleMemory);
-    let limited = contestant.start_within(MEMBERS, &QUOTA, memory_bytes).await?;
+    let limited = Limited::start(contestant.prepare(MEMBERS, &QUOTA)?, memory_bytes).await?;
     let (puts, keys, value_bytes, clients) = match store {
         Store::ManyKeys => (sizes.revisions, sizes.keys, VALUE_BYTES, 1_000),
         Store::LargeValues | Store::LittleMemory => {

@@ -1,6 +1,8 @@
 //! The report as one HTML page with SVG plots. It needs no script and no other file.
 
-use super::report::{FOOTPRINTS, Figure, Outcome, PERCENTILES, Pause, Report, Row, Spread, Table, number};
+use super::report::{
+    FOOTPRINTS, Figure, Outcome, PERCENTILES, Pause, Report, Row, Spread, Table, members, number,
+};
 
 /// Size of a plot with lines, and the margins of its axes, in SVG units.
 const WIDTH: f64 = 380.0;
@@ -31,12 +33,9 @@ pub fn render(report: &Report) -> String {
 }
 
 fn speed(report: &Report) -> String {
-    let mut sizes: Vec<_> = report.speed.iter().map(|row| row.members).collect();
-    sizes.sort_unstable();
-    sizes.dedup();
-    let compared = sizes.iter().map(|size| {
-        let rows = || report.speed.iter().filter(|row| row.members == *size);
-        let members = if *size == 1 { "1 member".into() } else { format!("{size} members") };
+    let compared = report.speed_sizes().into_iter().map(|size| {
+        let rows = || report.speed.iter().filter(|row| row.members == size);
+        let members = members(size);
         let rates = rows().map(|row| Group::of(&row.name, row, |run| run.operations_per_second)).collect();
         let times = rows().map(|row| Group::of(&row.name, row, |run| run.server_cpu_us)).collect();
         bars(&format!("{members}: operations per second, more is better"), rates)
@@ -56,7 +55,7 @@ fn footprint(report: &Report) -> String {
 
 fn never_stops(report: &Report) -> String {
     let rows = &report.never_stops;
-    let groups = |figure| rows.iter().map(|row| Group::of(&row.name, row, figure)).collect();
+    let groups = |figure: Figure<Pause>| rows.iter().map(|row| Group::of(&row.name, row, figure)).collect();
     let overview = [
         dots("Longest gap between acknowledgements, ms: median and extremes", groups(|run| run.gap_ms)),
         dots("Slowest write, ms: median and extremes", groups(|run| run.longest_ms)),
@@ -116,14 +115,17 @@ fn figure(title: &str, width: f64, height: f64, shapes: &str) -> String {
 }
 
 /// One value of each server.
-struct Group<'a> {
+pub struct Group<'a> {
     name: &'a str,
     values: Vec<(&'a str, Option<Spread>)>,
 }
 
 impl<'a> Group<'a> {
-    fn of<T>(name: &'a str, row: &'a Row<T>, figure: Figure<T>) -> Self {
-        Self { name, values: row.outcomes.iter().map(|it| (it.server.as_str(), it.spread(figure))).collect() }
+    pub fn of<T>(name: &'a str, row: &'a Row<T>, figure: impl Fn(&T) -> f64) -> Self {
+        Self {
+            name,
+            values: row.outcomes.iter().map(|it| (it.server.as_str(), it.spread(&figure))).collect(),
+        }
     }
 
     fn spreads(&self) -> impl Iterator<Item = Spread> {
@@ -150,16 +152,42 @@ fn stack(groups: &[Group], mark: impl Fn(&Group, Spread, f64) -> (String, f64)) 
     (shapes, top)
 }
 
-/// Each group has its own scale, because the rows differ by orders of magnitude.
 fn bars(title: &str, groups: Vec<Group>) -> String {
-    let (shapes, height) = stack(&groups, |group, spread, y| {
+    let (shapes, height) = bar_shapes(&groups);
+    figure(title, WIDE, height, &shapes)
+}
+
+/// Bars as an SVG file, with a title and a legend. It has its own background, because its colours follow the
+/// reader's system, and the page around it may not.
+pub fn image(title: &str, servers: &[String], groups: &[Group]) -> String {
+    const HEAD: f64 = 56.0;
+    let (shapes, height) = bar_shapes(groups);
+    let entry = |(server, at): (&String, u32)| {
+        series(server, &text((NAMES + f64::from(at) * 70.0, 40.0), "start", &format!("● {server}")))
+    };
+    format!(
+        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {WIDE} {}' font-family='system-ui, sans-serif'>\n\
+         <style>{}</style>\n<rect class='paper' width='100%' height='100%' rx='6'/>\
+         <text class='name title' x='{}' y='18' text-anchor='middle'>{}</text>{}\n\
+         <svg y='{HEAD}'>{shapes}</svg></svg>\n",
+        HEAD + height,
+        include_str!("page.css"),
+        WIDE / 2.0,
+        escape(title),
+        servers.iter().zip(0..).map(entry).collect::<String>(),
+    )
+}
+
+/// Returns the shapes and their height. Each group has its own scale, because the rows differ by orders of
+/// magnitude.
+fn bar_shapes(groups: &[Group]) -> (String, f64) {
+    stack(groups, |group, spread, y| {
         let largest = group.spreads().map(|spread| spread.most).fold(f64::MIN_POSITIVE, f64::max);
         let x = |value: f64| NAMES + value / largest * (WIDE - NAMES - 60.0);
         let (top, width) = (y - BAR / 2.0 + 1.0, x(spread.median) - NAMES);
         let bar = format!("<rect x='{NAMES}' y='{top}' width='{width:.1}' height='{}' rx='1'/>", BAR - 2.0);
         (bar + &line("spread", (x(spread.least), y), (x(spread.most), y)), x(spread.most))
-    });
-    figure(title, WIDE, height, &shapes)
+    })
 }
 
 /// Milliseconds on one logarithmic scale.

@@ -8,6 +8,7 @@ use harness::{
 };
 use serde::{Deserialize, Serialize};
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -17,6 +18,14 @@ use std::{
 /// The name of the contestant under test. Ratios compare it with each of the others.
 pub const QUORATE: &str = "Quorate";
 pub const PERCENTILES: [f64; 9] = [0.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.5, 99.9, 99.99];
+
+// The names of the measures that charts show.
+pub const WRITE_RATE: &str = "writes per second";
+pub const WRITE_CPU: &str = "server CPU for a write, µs";
+pub const LONGEST_REQUEST: &str = "longest request, ms";
+pub const END_MEMORY: &str = "anonymous memory at the end, MiB";
+pub const END_DISK: &str = "disk at the end, MiB";
+pub const START: &str = "start after kill -9, s";
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Report {
@@ -50,19 +59,36 @@ pub struct Outcome<T> {
 /// One figure of a run of the section `kubernetes`. Its cases have different figures.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Measure {
-    name: String,
-    value: f64,
-    /// The bound for Quorate as text, usually for its ratio to etcd; empty if there is none.
-    pub required: String,
+    pub name: String,
+    pub value: f64,
+    pub better: Better,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Better {
+    Less,
+    More,
+    /// The figure only explains others.
+    Neither,
 }
 
 impl Measure {
+    /// A cost: less is better.
     pub fn new(name: &str, value: f64) -> Self {
-        Self { name: name.into(), value, required: String::new() }
+        Self { name: name.into(), value, better: Better::Less }
     }
+}
 
-    pub fn required(self, bound: &str) -> Self {
-        Self { required: bound.into(), ..self }
+/// Selects the measure with this name from a run.
+pub fn measure_named(name: &str) -> impl Fn(&Vec<Measure>) -> f64 + Copy {
+    move |run| run.iter().find(|measure| measure.name == name).map_or(f64::NAN, |measure| measure.value)
+}
+
+impl Row<Vec<Measure>> {
+    /// The measures of the run that has the most; none if all servers have failed.
+    pub fn measures(&self) -> &[Measure] {
+        let runs = self.outcomes.iter().flat_map(|outcome| &outcome.runs);
+        runs.max_by_key(|run| run.len()).map_or(&[], Vec::as_slice)
     }
 }
 
@@ -212,7 +238,7 @@ impl<T> Row<T> {
     }
 
     pub fn title(&self) -> String {
-        format!("{}, {} member{}", self.name, self.members, if self.members == 1 { "" } else { "s" })
+        format!("{}, {}", self.name, members(self.members))
     }
 
     fn cells(&self, text: impl Fn(&Outcome<T>) -> Option<String>) -> Vec<String> {
@@ -241,6 +267,16 @@ impl<T> Row<T> {
     }
 }
 
+pub fn members(count: usize) -> String {
+    format!("{count} member{}", if count == 1 { "" } else { "s" })
+}
+
+/// Also creates the folder of the file.
+pub fn write(file: &Path, text: &str) -> Result<()> {
+    let written = file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(file, text));
+    written.map_err(|error| anyhow!("cannot write {}: {error}", file.display()))
+}
+
 /// Three significant digits for most values, and commas between thousands.
 pub fn number(value: f64) -> String {
     match value {
@@ -267,7 +303,7 @@ pub struct Table {
 
 impl Table {
     /// The columns are aligned, so that the text is readable in a terminal, too.
-    fn markdown(&self) -> String {
+    pub fn markdown(&self) -> String {
         let lines = || std::iter::once(&self.head).chain(&self.rows);
         let width = |column: usize| lines().map(|cells| cells[column].chars().count()).fold(3, usize::max);
         let is_right = |column: usize| column > 0 && self.is_numeric;
@@ -302,6 +338,15 @@ impl Report {
             let labels = ["Quorate Version: ", "etcd Version: "];
             let version = labels.iter().find_map(|label| printed.split_once(label)?.1.lines().next());
             setting.push(format!("Version of {name}: {}.", version.unwrap_or("unknown")));
+        }
+        let mut describe = Command::new("git");
+        describe.args(["describe", "--always", "--dirty=, with changes", "--abbrev=8"]);
+        if let Ok(commit) = programs::output(describe.current_dir(programs::workspace())) {
+            setting.push(format!("Commit: {}.", commit.trim()));
+        }
+        let ours = contestants.last().and_then(|ours| ours.binary.parent()?.file_name()?.to_str());
+        if let Some(profile @ ("debug" | "release" | "production")) = ours {
+            setting.push(format!("Build profile of Quorate: {profile}."));
         }
         if smoke {
             setting.push("This is a smoke run at tiny sizes: the figures mean nothing.".into());
@@ -357,15 +402,16 @@ impl Report {
     pub fn save(&self, path: &Path) -> Result<()> {
         let json = serde_json::to_string(self)?;
         for (extension, text) in [("md", self.markdown()), ("json", json), ("html", page::render(self))] {
-            let file = path.with_added_extension(extension);
-            let written =
-                file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&file, text));
-            written.map_err(|error| anyhow!("cannot write {}: {error}", file.display()))?;
+            write(&path.with_added_extension(extension), &text)?;
         }
         Ok(())
     }
 
     pub fn markdown(&self) -> String {
+        format!("{}\n{}", self.setting.join(" "), self.markdown_tables())
+    }
+
+    pub fn markdown_tables(&self) -> String {
         let tables = [
             self.rates(),
             self.latencies(),
@@ -375,8 +421,12 @@ impl Report {
             self.events(),
         ];
         let tables = self.kubernetes_cases().chain(tables).filter(|table| !table.rows.is_empty());
-        let tables: String = tables.map(|table| table.markdown()).collect();
-        format!("{}\n{tables}", self.setting.join(" "))
+        tables.map(|table| table.markdown()).collect()
+    }
+
+    /// The numbers of members in the speed rows, in rising order.
+    pub fn speed_sizes(&self) -> BTreeSet<usize> {
+        self.speed.iter().map(|row| row.members).collect()
     }
 
     /// The heads for [`Row::cells`].
@@ -417,21 +467,17 @@ impl Report {
     /// One table for each case.
     pub fn kubernetes_cases(&self) -> impl Iterator<Item = Table> {
         self.kubernetes.iter().map(|row| {
-            let line = |Measure { name, required, .. }: &Measure| {
-                let figure = |run: &Vec<Measure>| {
-                    run.iter().find(|measure| measure.name == *name).map_or(f64::NAN, |measure| measure.value)
-                };
-                [vec![name.clone()], row.compare(figure), vec![required.clone()]].concat()
-            };
-            // If all servers have failed, one line shows that.
-            let none = vec![Measure::new("all", f64::NAN)];
-            let fullest = row.outcomes.iter().flat_map(|outcome| &outcome.runs).max_by_key(|run| run.len());
+            let line = |name: &str| [vec![name.into()], row.compare(measure_named(name))].concat();
+            let mut rows: Vec<_> = row.measures().iter().map(|measure| line(&measure.name)).collect();
+            if rows.is_empty() {
+                // All servers have failed, and one line shows that.
+                rows.push(line("all"));
+            }
             Table {
                 title: format!("Kubernetes: {}", row.title()),
-                explanation: "docs/testing/benchmark.md describes this case and its figures.",
-                head: [vec!["measure".into()], self.compared_heads("", "ratio"), vec!["required".into()]]
-                    .concat(),
-                rows: fullest.unwrap_or(&none).iter().map(line).collect(),
+                explanation: "Clients and members use TLS with certificates on both sides.",
+                head: [vec!["measure".into()], self.compared_heads("", "ratio")].concat(),
+                rows,
                 is_numeric: true,
                 failures: row.failures().collect(),
             }

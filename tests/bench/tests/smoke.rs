@@ -12,7 +12,12 @@ fn every_row_of_the_benchmark_works() -> Result<()> {
         .arg(folder.path().join("report"));
     assert_contains(
         &programs::output(&mut bench)?,
-        &["nodes-100000-random", "older / newest", "put 256 B, 1 client", "kill -9 of the leader"],
+        &[
+            "100,000 nodes for 100ms, values that do not compress",
+            "older / newest",
+            "put 256 B, 1 client",
+            "kill -9 of the leader",
+        ],
     );
     Ok(())
 }

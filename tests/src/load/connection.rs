@@ -2,8 +2,9 @@
 //!
 //! Clients and servers share the processors, so an expensive client would hide differences between servers.
 //! This one writes HTTP/2 frames (RFC 9113) itself: the headers of a call are seven bytes, and all calls that
-//! are ready leave in one system call. It has no TLS, no compression and no padding.
+//! are ready leave in one system call. It has no compression and no padding.
 
+use crate::secured::caller::Caller;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use std::{
@@ -13,11 +14,8 @@ use std::{
     task::{Poll, Waker},
 };
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{
-        TcpStream,
-        tcp::{OwnedReadHalf, OwnedWriteHalf},
-    },
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
+    net::TcpStream,
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -94,15 +92,37 @@ pub struct Call<'a> {
 impl Connection {
     /// Returns when the server has sent its settings: etcd accepts connections before it serves them.
     pub async fn open(address: &str) -> Result<Self, Failure> {
-        let failure = |error| format!("cannot connect to {address}: {error}");
-        let socket = TcpStream::connect(address).await.map_err(failure)?;
-        socket.set_nodelay(true).map_err(failure)?;
-        let (reader, mut writer) = socket.into_split();
-        let mut state = State::new(address);
-        writer.write_all(&std::mem::take(&mut state.output)).await.map_err(failure)?;
-        reader.as_ref().peek(&mut [0]).await.map_err(failure)?;
+        Self::open_as(address, None).await
+    }
+
+    /// Like [`Self::open`], with TLS if there is a caller. The caller must offer the protocol `h2`.
+    pub async fn open_as(address: &str, caller: Option<&Caller>) -> Result<Self, Failure> {
+        let open = async {
+            let socket = TcpStream::connect(address).await?;
+            socket.set_nodelay(true)?;
+            let state = State { has_tls: caller.is_some(), ..State::new(address) };
+            match caller {
+                Some(caller) => {
+                    let socket = Box::pin(caller.handshake(socket)).await?;
+                    Self::greet(state, tokio::io::split(socket)).await
+                }
+                None => Self::greet(state, socket.into_split()).await,
+            }
+        };
+        open.await.map_err(|error| format!("cannot connect to {address}: {error}").into())
+    }
+
+    async fn greet<R, W>(mut state: State, (mut reader, mut writer): (R, W)) -> std::io::Result<Self>
+    where
+        R: AsyncRead + Unpin + Send + 'static,
+        W: AsyncWrite + Unpin + Send + 'static,
+    {
+        writer.write_all(&std::mem::take(&mut state.output)).await?;
+        writer.flush().await?;
+        let first_byte = std::io::Cursor::new([reader.read_u8().await?]);
+        let input = tokio::io::AsyncReadExt::chain(first_byte, reader);
         let state = Shared(Arc::new(Mutex::new(state)));
-        let driver = tokio::spawn(drive(state.clone(), reader, writer));
+        let driver = tokio::spawn(drive(state.clone(), input, writer));
         Ok(Self { state, _driver: AbortOnDropHandle::new(driver) })
     }
 
@@ -213,7 +233,7 @@ pub fn fields(mut message: &[u8], number: u64) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-async fn drive(state: Shared, reader: OwnedReadHalf, writer: OwnedWriteHalf) {
+async fn drive(state: Shared, reader: impl AsyncRead + Unpin, writer: impl AsyncWrite + Unpin) {
     // A failed write is not final, because responses may still wait to be read.
     let writing = async {
         write(&state, writer).await;
@@ -224,7 +244,7 @@ async fn drive(state: Shared, reader: OwnedReadHalf, writer: OwnedWriteHalf) {
     state.lock().close(0, &reason.0);
 }
 
-async fn read(state: &Shared, mut socket: OwnedReadHalf) -> Failure {
+async fn read(state: &Shared, mut socket: impl AsyncRead + Unpin) -> Failure {
     let mut input = Vec::with_capacity(READ_BYTES);
     let mut decoder = loona_hpack::Decoder::new();
     loop {
@@ -242,9 +262,9 @@ async fn read(state: &Shared, mut socket: OwnedReadHalf) -> Failure {
 }
 
 /// Closes the socket after the last call of a closed connection, because a stopping server waits for that.
-async fn write(state: &Shared, mut socket: OwnedWriteHalf) {
+async fn write(state: &Shared, mut socket: impl AsyncWrite + Unpin) {
     let mut output = Vec::new();
-    while socket.write_all(&output).await.is_ok() {
+    while socket.write_all(&output).await.is_ok() && socket.flush().await.is_ok() {
         output.clear();
         let is_open = poll_fn(|context| {
             let mut state = state.lock();
@@ -259,6 +279,8 @@ async fn write(state: &Shared, mut socket: OwnedWriteHalf) {
             Poll::Ready(true)
         });
         if !is_open.await {
+            // The server may have closed the socket already.
+            let _ = socket.shutdown().await;
             return;
         }
     }
@@ -277,6 +299,7 @@ impl Shared {
 #[derive(Debug, Default)]
 struct State {
     authority: String,
+    has_tls: bool,
     output: Vec<u8>,
     writer: Option<Waker>,
     streams: BTreeMap<u32, Stream>,
@@ -361,14 +384,16 @@ impl State {
     /// Sends the headers of a call, each from the server's table if it is there (RFC 7541, section 6), as
     /// etcd's Go client does.
     fn begin(&mut self, path: &'static str, keeps: bool) -> Result<u32, Failure> {
-        const POST_AND_HTTP: [u8; 2] = [0x83, 0x86];
+        const POST: u8 = 0x83;
+        const HTTP: u8 = 0x86;
+        const HTTPS: u8 = 0x87;
         const NEWEST_ENTRY: u8 = 0x80 | 62;
         const NEW_ENTRY: u8 = 0x40;
         if let Some(reason) = &self.closed {
             return Err(reason.clone());
         }
         let mut block = Vec::with_capacity(8);
-        block.extend(POST_AND_HTTP);
+        block.extend([POST, if self.has_tls { HTTPS } else { HTTP }]);
         for (name, value) in [
             (":path", path),
             (":authority", &self.authority),

@@ -25,7 +25,7 @@ use tokio_rustls::{
 pub const HALF_A_HELLO: &[u8] = &[0x16, 3, 1, 1, 0, 1, 0];
 
 /// A TLS client with a certificate.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Caller(Arc<ClientConfig>);
 
 impl Caller {
@@ -47,11 +47,16 @@ impl Caller {
 
     /// Opens a connection and sends bytes.
     pub async fn send(&self, address: &str, bytes: &[u8]) -> Result<TlsStream<TcpStream>> {
-        let (name, stream) = (ServerName::try_from("localhost")?, TcpStream::connect(address).await?);
-        let mut stream = TlsConnector::from(Arc::clone(&self.0)).connect(name, stream).await?;
+        let mut stream = self.handshake(TcpStream::connect(address).await?).await?;
         stream.write_all(bytes).await?;
         stream.flush().await?;
         Ok(stream)
+    }
+
+    /// Starts TLS on a connection to the loopback address.
+    pub async fn handshake(&self, socket: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
+        let name = ServerName::try_from("localhost").expect("a valid name");
+        TlsConnector::from(Arc::clone(&self.0)).connect(name, socket).await
     }
 }
 

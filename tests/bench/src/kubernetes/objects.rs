@@ -1,6 +1,6 @@
 //! The keys of a Kubernetes cluster, and the requests with which an API server writes and lists them.
 
-use super::{PENDING_MAX, Plan};
+use super::{PENDING_MAX, Plan, members::Members};
 use bytes::Bytes;
 use harness::{
     load::{
@@ -117,7 +117,7 @@ pub struct Objects<'a> {
 }
 
 impl<'a> Objects<'a> {
-    pub async fn connect(cluster: &Cluster, plan: &'a Plan) -> Result<Self> {
+    pub async fn connect(members: &Members, plan: &'a Plan) -> Result<Self> {
         let know = |kind: &'a Kind| Known {
             kind,
             revisions: vec![Cell::new(0); if kind.choice == Choice::New { 0 } else { kind.keys }],
@@ -126,7 +126,7 @@ impl<'a> Objects<'a> {
         Ok(Self {
             plan,
             known: plan.kinds.iter().map(know).collect(),
-            connections: Connection::open_many(&cluster.addresses(), CONNECTIONS).await?,
+            connections: members.connect_many(CONNECTIONS).await?,
             turns: Semaphore::new(plan.kinds.iter().map(|kind| kind.keys).fold(PENDING_MAX, usize::min)),
             written: Cell::new(0),
         })
@@ -246,8 +246,8 @@ fn kind_of(kinds: &[Kind], number: usize) -> usize {
 }
 
 /// Reads all keys of a kind that has no deletes, in pages at the revision of the first page.
-pub async fn list(address: &str, kind: &Kind) -> Result<()> {
-    let connection = Connection::open(address).await?;
+pub async fn list(members: &Members, kind: &Kind) -> Result<()> {
+    let connection = members.connect(0).await?;
     let (mut request, mut left) = (kind.page(kind.prefix().into(), 0), kind.keys);
     while left > 0 {
         let page = RangeResponse::decode(connection.call(RANGE, &request).await?)?;

@@ -2,14 +2,15 @@
 
 use super::{
     Values,
+    members::Members,
     objects::{Choice, Kind, NAMESPACES},
 };
-use crate::{Contestant, Session, report::Measure, settle};
-use harness::{
-    load::connection::{Connection, RANGE},
-    prelude::*,
-    statistics::median,
+use crate::{
+    Contestant, Session,
+    report::{Better, Measure},
+    settle,
 };
+use harness::{load::connection::RANGE, prelude::*, statistics::median};
 use prost::Message as _;
 
 const VALUE_BYTES: usize = 256;
@@ -37,10 +38,10 @@ pub async fn measure(
         value: values.get(number, kind.value_bytes),
         ..PutRequest::default()
     };
-    let limited = super::start(session.options, contestant, size).await?;
-    let cluster = &limited.cluster;
+    let members = Members::start(session.options, contestant, size).await?;
+    let cluster = &members.limited.cluster;
     load::fill(cluster, keys, |number| put(&pods, number)).await?;
-    let (older, connection) = (cluster.revision().await?, Connection::open(&cluster.address).await?);
+    let (older, connection) = (cluster.revision().await?, members.connect(0).await?);
     let read = async |page: usize, revision| {
         let key = format!("{}namespace-{:03}", pods.prefix(), page * NAMESPACES / pages);
         let (request, start) = (pods.page(key.into(), revision), Instant::now());
@@ -83,7 +84,7 @@ pub async fn measure(
         measures.extend([
             measure("a page at the newest revision, ms", newest_ms),
             measure("a page at the older revision, ms", older_ms),
-            measure("older / newest", older_ms / newest_ms).required("Quorate's own: at most 2"),
+            Measure { better: Better::Neither, ..measure("older / newest", older_ms / newest_ms) },
         ]);
     }
     Ok(measures)

@@ -2,6 +2,7 @@
 
 use super::{
     Plan, Values,
+    members::Members,
     objects::{self, Objects},
     watchers::Watchers,
 };
@@ -10,12 +11,15 @@ use crate::{
     disk::{Disk, listed_bytes},
     footprint::mib,
     own_cpu,
-    report::{Measure, number},
+    report::{self, Better, Measure, number},
     settle, start_after_kill,
 };
 use harness::{prelude::*, process::memory_bytes, statistics::Latencies};
 use std::cell::{Cell, RefCell};
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, sleep_until, timeout},
+};
 
 /// A run ends before the disk has less free space, so that it cannot harm other programs.
 const FREE_BYTES_MIN: u64 = 500_000_000;
@@ -24,7 +28,7 @@ const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 const SAMPLES_PER_LINE: usize = 10;
 /// Time limit for the background work after the fill.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
-/// Time limit for the requests that are pending at the end of the load.
+/// A load must end within twice its planned duration, plus this time.
 const OVERTIME: Duration = Duration::from_secs(600);
 
 /// Fills new members, runs the load, and kills and starts the members.
@@ -41,14 +45,15 @@ pub async fn measure(
     let disk = Disk::open()?;
     ensure_room(&disk, contestant, size, plan)?;
     crate::disk::wait_until_quiet(session).await?;
-    let mut limited = super::start(session.options, contestant, size).await?;
-    let cluster = &limited.cluster;
+    let mut members = Members::start(session.options, contestant, size).await?;
     let run = Run {
         session,
         plan,
-        cluster,
+        members: &members,
+        cluster: &members.limited.cluster,
         disk: &disk,
-        objects: Objects::connect(cluster, plan).await?,
+        objects: Objects::connect(&members, plan).await?,
+        begun: watch::Sender::new(0),
         phase: RefCell::default(),
         peak: Cell::default(),
         failed: Cell::default(),
@@ -67,16 +72,12 @@ pub async fn measure(
     };
     drop(run);
 
-    let start_s = start_after_kill(&mut limited.cluster).await?.as_secs_f64();
-    measures.push(Measure::new("start after kill -9, s", start_s).required("at most 0.5"));
+    let cluster = &mut members.limited.cluster;
+    measures.push(Measure::new(report::START, start_after_kill(cluster).await?.as_secs_f64()));
     let pods = &plan.kinds[0];
     let count = RangeRequest { count_only: true, ..pods.page(pods.prefix().into(), 0) };
-    let found = limited.cluster.range(count).await?.count;
+    let found = cluster.range(count).await?.count;
     ensure!(usize::try_from(found)? == pods.keys, "{found} of {} pods exist after the restart", pods.keys);
-    if matches!(plan.pace, Pace::PerSecond(_)) {
-        // The required ratios are for the highest rate.
-        measures.iter_mut().for_each(|measure| measure.required.clear());
-    }
     Ok(measures)
 }
 
@@ -114,9 +115,12 @@ struct Sample {
 struct Run<'a> {
     session: &'a Session<'a>,
     plan: &'a Plan,
+    members: &'a Members,
     cluster: &'a Cluster,
     disk: &'a Disk,
     objects: Objects<'a>,
+    /// The number of the newest write of the load.
+    begun: watch::Sender<usize>,
     /// The text for the lines of progress.
     phase: RefCell<String>,
     peak: Cell<Sample>,
@@ -189,13 +193,14 @@ impl Run<'_> {
         self.phase.replace(format!("fill of {keys} keys"));
         self.objects.fill().await?;
         settle(self.cluster, if self.session.options.smoke { Duration::ZERO } else { SETTLE_LIMIT }).await;
-        self.phase.replace(format!("load for {:?}", self.plan.duration));
-        let (revision, addresses) = (self.cluster.revision().await?, self.cluster.addresses());
+        self.phase.replace(format!("load of {} writes", self.plan.writes_in(self.plan.duration)));
+        let revision = self.cluster.revision().await?;
         let watchers = Watchers::new(&self.plan.watches, revision);
-        let load = timeout(self.plan.duration + OVERTIME, Box::pin(self.load(&watchers, revision)));
+        let limit = self.plan.duration * 2 + OVERTIME;
+        let load = timeout(limit, Box::pin(self.load(&watchers, revision)));
         tokio::select! {
-            result = load => result.with_context(|| format!("requests are pending {OVERTIME:?} after the load"))?,
-            Err(error) = watchers.follow(&addresses) => Err(error),
+            result = load => result.with_context(|| format!("the load has not ended after {limit:?}"))?,
+            Err(error) = watchers.follow(self.members) => Err(error),
         }
     }
 
@@ -206,7 +211,13 @@ impl Run<'_> {
         let (server_before, own_before, start) = (cpu(self.cluster), own_cpu()?, Instant::now());
         let latencies = RefCell::new(Latencies::default());
         let write = async {
-            let go_on = |number| number == 0 || start.elapsed() < self.plan.duration;
+            let go_on = |number| {
+                self.begun.send_replace(number);
+                match self.plan.pace {
+                    Pace::Clients(..) => number < self.plan.writes_in(self.plan.duration),
+                    Pace::PerSecond(_) => number == 0 || start.elapsed() < self.plan.duration,
+                }
+            };
             let record = |due: Instant, result| {
                 latencies.borrow_mut().record(due.elapsed());
                 self.recent.borrow_mut().record(due.elapsed());
@@ -233,33 +244,29 @@ impl Run<'_> {
             Pace::Clients(..) => None,
         };
         let per_write_us = |time: Duration| time.as_secs_f64() * 1e6 / writes;
-        let required = |name, value, ratio| Some(Measure::new(name, value).required(ratio));
-        let plain = |name, value| Some(Measure::new(name, value));
+        let figure = |better| move |name, value| Some(Measure { better, ..Measure::new(name, value) });
+        let (gain, cost, context) = (figure(Better::More), figure(Better::Less), figure(Better::Neither));
         let measures = [
-            share.and_then(|share| plain("share of the load that was served, %", share)),
-            required("writes per second", rate, "at least 1.5"),
-            plain("failed requests", f64::from(self.failed.get())),
-            required("server CPU for a write, µs", per_write_us(server), "at most 0.6"),
-            plain("generator CPU for a write, µs", per_write_us(own)),
-            plain("cores that the servers used", server.as_secs_f64() / whole_s),
-            plain("cores that the generator used", own.as_secs_f64() / whole_s),
-            plain("cores that the hypervisor withheld", (stolen_s()? - stolen_before) / whole_s),
+            share.and_then(|share| gain("share of the load that was served, %", share)),
+            gain(report::WRITE_RATE, rate),
+            cost("failed requests", f64::from(self.failed.get())),
+            cost(report::WRITE_CPU, per_write_us(server)),
+            context("generator CPU for a write, µs", per_write_us(own)),
+            context("cores that the servers used", server.as_secs_f64() / whole_s),
+            context("cores that the generator used", own.as_secs_f64() / whole_s),
+            context("cores that the hypervisor withheld", (stolen_s()? - stolen_before) / whole_s),
             device.and_then(|bytes| {
-                required(
-                    "bytes that the device wrote for a write, kB",
-                    bytes as f64 / 1e3 / writes,
-                    "at most 0.5",
-                )
+                cost("bytes that the device wrote for a write, kB", bytes as f64 / 1e3 / writes)
             }),
-            required("disk at the end, MiB", end.disk_mib, "at most 0.6"),
-            plain("disk at the end that du shows, MiB", mib(listed)),
-            plain("disk at its peak, MiB", peak.disk_mib),
-            required("anonymous memory at the end, MiB", end.memory_mib, "at most 1.0"),
-            plain("anonymous memory at its peak, MiB", peak.memory_mib),
-            plain("p99, ms", latencies.percentile_ms(99.0)),
-            required("longest request, ms", latencies.percentile_ms(100.0), "at most 1.0"),
-            plain("watchers behind the last write, s", lag.as_secs_f64()),
-            list.and_then(|time| plain("list of all pods in pages, s", time.as_secs_f64())),
+            cost(report::END_DISK, end.disk_mib),
+            context("disk at the end that du shows, MiB", mib(listed)),
+            cost("disk at its peak, MiB", peak.disk_mib),
+            cost(report::END_MEMORY, end.memory_mib),
+            cost("anonymous memory at its peak, MiB", peak.memory_mib),
+            cost("p99, ms", latencies.percentile_ms(99.0)),
+            cost(report::LONGEST_REQUEST, latencies.percentile_ms(100.0)),
+            cost("watchers behind the last write, s", lag.as_secs_f64()),
+            list.and_then(|time| cost("list of all pods in pages, s", time.as_secs_f64())),
         ];
         Ok(measures.into_iter().flatten().collect())
     }
@@ -268,7 +275,12 @@ impl Run<'_> {
     async fn compact(&self, start: Instant, mut earlier: i64) -> Result<()> {
         let times = (1..).map(|count| self.plan.period * count);
         for time in times.take_while(|time| *time < self.plan.duration) {
-            sleep_until((start + time).into()).await;
+            match self.plan.pace {
+                Pace::Clients(..) => {
+                    self.begun.subscribe().wait_for(|number| *number >= self.plan.writes_in(time)).await?;
+                }
+                Pace::PerSecond(_) => sleep_until((start + time).into()).await,
+            }
             let compact = async {
                 let now = self.cluster.revision().await?;
                 self.cluster.compact(std::mem::replace(&mut earlier, now)).await?;
@@ -287,7 +299,7 @@ impl Run<'_> {
         // If a compaction is due in the middle, the list begins before it, which leaves it the least time.
         sleep_until((start + (self.plan.duration / 2).saturating_sub(self.plan.period / 100)).into()).await;
         let begun = Instant::now();
-        let result = objects::list(&self.cluster.address, &self.plan.kinds[0]).await;
+        let result = objects::list(self.members, &self.plan.kinds[0]).await;
         let time = result.is_ok().then(|| begun.elapsed());
         self.count(result.context("the list of all pods failed")).map(|()| time)
     }

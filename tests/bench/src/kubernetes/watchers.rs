@@ -3,7 +3,7 @@
 //! The watches of one client cover all keys, and each revision changes keys of only one kind. So a client has
 //! missed no revision if each watch receives rising revisions, and their number is that of all new revisions.
 
-use super::objects::prefix_end;
+use super::{members::Members, objects::prefix_end};
 use futures::future::try_join_all;
 use harness::{
     load::connection::{Connection, WATCH},
@@ -29,17 +29,17 @@ impl<'a> Watchers<'a> {
     }
 
     /// Receives events, on a connection for each watch. Returns only with an error.
-    pub async fn follow(&self, addresses: &[String]) -> Result<()> {
+    pub async fn follow(&self, members: &Members) -> Result<()> {
         let clients = self.prefixes.iter().zip(&self.received);
         let watches = clients.flat_map(|(all, received)| all.iter().map(move |prefix| (prefix, received)));
-        let watches = watches.zip(addresses.iter().cycle());
-        try_join_all(watches.map(|((prefix, received), address)| self.watch(address, prefix, received)))
-            .await?;
+        let watches = watches.enumerate().map(async |(number, (prefix, received))| {
+            self.watch(members.connect(number).await?, prefix, received).await
+        });
+        try_join_all(watches).await?;
         Ok(())
     }
 
-    async fn watch(&self, address: &str, prefix: &str, received: &Cell<i64>) -> Result<()> {
-        let connection = Connection::open(address).await?;
+    async fn watch(&self, connection: Connection, prefix: &str, received: &Cell<i64>) -> Result<()> {
         let stream = connection.stream(WATCH)?;
         let create = WatchCreateRequest {
             start_revision: self.start + 1,

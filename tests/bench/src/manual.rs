@@ -1,0 +1,161 @@
+//! The report as a page of the manual, with charts. The page begins with the losses, which it derives from the
+//! figures, so that no author chooses them.
+
+use super::{
+    page::{self, Group},
+    report::{self, Better, FOOTPRINTS, Figure, Pause, Report, Row, Table, number},
+};
+use anyhow::{Context as _, Result, ensure};
+use std::{fs, path::Path};
+
+/// The figures of the chart for a load of Kubernetes.
+const CHARTED: [&str; 6] = [
+    report::WRITE_RATE,
+    report::WRITE_CPU,
+    report::LONGEST_REQUEST,
+    report::END_MEMORY,
+    report::END_DISK,
+    report::START,
+];
+
+const PAUSES: [(&str, Figure<Pause>); 3] = [
+    ("longest gap, ms", |run| run.gap_ms),
+    ("slowest write, ms", |run| run.longest_ms),
+    ("failed writes", |run| run.failed as f64),
+];
+
+/// Replaces `testing/benchmark.md` and the folder `images/benchmark` below `docs`.
+///
+/// # Errors
+/// The report does not compare exactly etcd and Quorate, or a file cannot be written.
+pub fn publish(report: &Report, docs: &Path) -> Result<()> {
+    ensure!(
+        report.servers == ["etcd", report::QUORATE],
+        "--publish needs a report of etcd and Quorate, but this one has {:?}",
+        report.servers
+    );
+    let images = docs.join("images/benchmark");
+    if images.exists() {
+        fs::remove_dir_all(&images)?;
+    }
+    let charts = charts(report);
+    let mut files = vec![(docs.join("testing/benchmark.md"), markdown(report, &charts))];
+    files.extend(charts.into_iter().map(|chart| (images.join(chart.file), chart.svg)));
+    files.iter().try_for_each(|(path, text)| report::write(path, text)).context("--publish")
+}
+
+fn markdown(report: &Report, charts: &[Chart]) -> String {
+    let link = |chart: &Chart| format!("\n![{}](../images/benchmark/{})\n", chart.title, chart.file);
+    let charts: String = charts.iter().map(link).collect();
+    format!(
+        "# Benchmark\n\n<!-- `bench --publish` writes this page. Do not edit it. -->\n\n\
+         All figures on this page are from one run. {}\n\n\
+         Both servers sync each write. Absolute figures depend on the machine, so compare the two servers, and ignore \
+         differences\nbelow a quarter. [The method](benchmark-method.md) describes each load, and how to repeat the run.\n\n\
+         ## At a glance\n{charts}{}\n## All figures\n{}",
+        report.setting.join("\n"),
+        losses(report).markdown(),
+        report.markdown_tables(),
+    )
+}
+
+struct Chart {
+    file: String,
+    title: String,
+    svg: String,
+}
+
+fn charts(report: &Report) -> Vec<Chart> {
+    let chart = |file: &str, title: String, groups: Vec<Group>| {
+        let svg = page::image(&title, &report.servers, &groups);
+        (!groups.is_empty()).then(|| Chart { file: format!("{file}.svg"), title, svg })
+    };
+    let kubernetes = report.kubernetes.iter().map(|row| {
+        let names = CHARTED.iter().filter(|name| row.measures().iter().any(|it| it.name == **name));
+        let groups = names.map(|name| Group::of(name, row, report::measure_named(name)));
+        chart(
+            &format!("{}-{}", row.id, row.members),
+            format!("Kubernetes: {}", row.title()),
+            groups.collect(),
+        )
+    });
+    let speed = report.speed_sizes().into_iter().map(|size| {
+        let rows = report.speed.iter().filter(|row| row.members == size);
+        let groups = rows.map(|row| Group::of(&row.name, row, |run| run.operations_per_second));
+        let title = format!("Small values, {}: operations per second", report::members(size));
+        chart(&format!("speed-{size}"), title, groups.collect())
+    });
+    let gaps = report.never_stops.iter().map(|row| Group::of(&row.name, row, |run| run.gap_ms));
+    let gaps = chart("gaps", "Longest time without an acknowledged write, ms".into(), gaps.collect());
+    kubernetes.chain(speed).chain([gaps]).flatten().collect()
+}
+
+/// Each figure whose median is worse for Quorate than for etcd.
+fn losses(report: &Report) -> Table {
+    let mut rows = Vec::new();
+    for row in &report.kubernetes {
+        for measure in row.measures() {
+            rows.extend(loss(row, &measure.name, report::measure_named(&measure.name), measure.better));
+        }
+    }
+    for row in &report.speed {
+        rows.extend(loss(row, "operations per second", |run| run.operations_per_second, Better::More));
+        rows.extend(loss(row, "server CPU, µs", |run| run.server_cpu_us, Better::Less));
+        rows.extend(loss(row, "p99, ms", |run| run.p99_ms, Better::Less));
+    }
+    for row in &report.footprint {
+        rows.extend(FOOTPRINTS.iter().filter_map(|(name, figure)| loss(row, name, figure, Better::Less)));
+    }
+    for row in &report.never_stops {
+        rows.extend(PAUSES.iter().filter_map(|(name, figure)| loss(row, name, figure, Better::Less)));
+    }
+    Table {
+        title: "Where etcd was better".into(),
+        explanation: if rows.is_empty() {
+            "etcd was better in no figure."
+        } else {
+            "Small differences are listed, too."
+        },
+        head: ["figure", "etcd", report::QUORATE].map(String::from).into(),
+        rows,
+        is_numeric: true,
+        failures: Vec::new(),
+    }
+}
+
+fn loss<T>(row: &Row<T>, name: &str, figure: impl Fn(&T) -> f64, better: Better) -> Option<Vec<String>> {
+    let etcd = row.outcomes.first()?.spread(&figure)?.median;
+    let ours = row.outcomes.last()?.spread(&figure)?.median;
+    let is_worse = match better {
+        Better::Less => ours > etcd,
+        Better::More => ours < etcd,
+        Better::Neither => false,
+    };
+    is_worse.then(|| vec![format!("{}: {name}", row.title()), number(etcd), number(ours)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::{Measure, Outcome};
+
+    #[test]
+    fn the_losses_are_the_figures_in_which_etcd_was_better() {
+        let outcome = |server: &str, value| {
+            let measure = |name, better| Measure { better, ..Measure::new(name, value) };
+            let run = vec![
+                measure("rate", Better::More),
+                measure("disk", Better::Less),
+                measure("cores", Better::Neither),
+            ];
+            Outcome { server: server.into(), runs: vec![run], failure: None }
+        };
+        let lost = |etcd, ours| {
+            let outcomes = vec![outcome("etcd", etcd), outcome(report::QUORATE, ours)];
+            let row = Row { id: "pods".into(), name: "pods".into(), members: 1, outcomes };
+            losses(&Report { kubernetes: vec![row], ..Report::default() }).rows
+        };
+        assert_eq!(lost(1.0, 2.0), [["pods, 1 member: disk", "1.00", "2.00"]]);
+        assert_eq!(lost(2.0, 1.0), [["pods, 1 member: rate", "2.00", "1.00"]]);
+    }
+}
