@@ -130,6 +130,9 @@ impl Simulation {
         if spared.is_empty() || self.memory_rot.any || self.world.members.len() + NEWCOMERS > MEMBERS_MAX {
             return None;
         }
+        if spared.iter().any(|member| self.world.members[*member].faults.full > 0) {
+            self.world.fault_counters.reached(Situation::SurvivorWithFullDisk);
+        }
         let of_keys = |(_, op): &(&RequestId, &OpId)| !v2::is_op(**op);
         let proposed: BTreeMap<_, _> =
             self.sessions.proposed.iter().filter(of_keys).map(|(request, op)| (*request, *op)).collect();
@@ -320,9 +323,6 @@ impl Remains {
         let host = &mut world.members[member];
         host.incarnation += 1;
         host.store.fail_read(0);
-        if host.faults.full > 0 {
-            world.fault_counters.reached(Situation::SurvivorWithFullDisk);
-        }
         if !host.disk_rng.permille(POWER_LOSS_PERMILLE) {
             return host.disk.kill(host.disk_rng.stream());
         }
