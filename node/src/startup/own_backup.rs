@@ -175,10 +175,21 @@ impl Supervisor {
                     "the backup has stopped, and starts again after a pause"
                 );
                 self.metrics.update(FAILING);
-                sleep(pause).await;
+                self.wait(pause).await;
             } else {
                 pause = PAUSE;
             }
+        }
+    }
+
+    /// Ends early if an operator disarms the alarm: only the next child can raise it again, and until then the
+    /// cluster accepts writes.
+    async fn wait(&self, pause: Duration) {
+        let has_alarm =
+            || self.backend.current().alarms().iter().any(|alarm| alarm.kind == AlarmKind::Superseded);
+        let (began, had_alarm) = (Instant::now(), has_alarm());
+        while began.elapsed() < pause && (has_alarm() || !had_alarm) {
+            sleep(INTERVAL).await;
         }
     }
 
@@ -217,7 +228,7 @@ impl Supervisor {
         tracing::error!(
             target: "quorate", to,
             "the backup has newer data than this cluster, so the alarm CORRUPT stops all writes. Stop all members, \
-             move their data directories away, and start them with --restore-from and \
+             move their --data-dir and --wal-dir away, and start them with --restore-from and \
              --initial-cluster-state=new. To keep this data instead, choose a new --backup-to and run `quorate alarm disarm`"
         );
         let raise = Proposal::Alarm(AlarmChange { alarm, active: true });

@@ -5,6 +5,7 @@ use harness::{
     files,
     history::sealed_log::MASTER_KEY_LINE,
     prelude::*,
+    wait::assert_within,
 };
 use std::{
     fs,
@@ -15,11 +16,17 @@ const BUMP: i64 = 1_000_000_000;
 
 /// An encrypted member that has saved revision 2, and restores its backup if it has no data.
 async fn start() -> Result<Cluster> {
-    let mut cluster = Cluster::prepare(Server::Quorate, 1, &["--backup-verify-interval=0"])?;
+    start_members(1).await
+}
+
+async fn start_members(size: usize) -> Result<Cluster> {
+    let mut cluster = Cluster::prepare(Server::Quorate, size, &["--backup-verify-interval=0"])?;
     let directory = cluster.path("backup");
     cluster.encrypt()?;
-    cluster.members[0].set("--backup-to", &directory);
-    cluster.members[0].set("--initial-cluster-token", "production");
+    for member in &mut cluster.members {
+        member.set("--backup-to", &directory);
+        member.set("--initial-cluster-token", "production");
+    }
     cluster.start_all().await?;
     cluster.members[0].set("--restore-from", &directory);
     write(&cluster, "first").await?;
@@ -103,8 +110,24 @@ async fn an_old_disk_that_lacks_only_a_role_raises_the_alarm() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_survivor_that_lacks_only_a_role_raises_the_alarm() -> Result<()> {
+async fn a_disarmed_alarm_returns_before_the_pause_of_the_backup_ends() -> Result<()> {
     let mut cluster = start().await?;
+    let old = stop_and_copy(&mut cluster)?;
+    cluster.start_all().await?;
+    write(&cluster, "newer").await?;
+    go_back(&mut cluster, &old).await?;
+    cluster.members[0].wait_logged(&["starts again after a pause", "12.8"]).await?;
+    let alarm = |verb| programs::run_quorate(&["alarm", verb, "--endpoints", &cluster.address]);
+    alarm("disarm")?;
+    let disarmed = Instant::now();
+    eventually("the alarm returns", async || Ok(alarm("list")?.contains("CORRUPT"))).await?;
+    assert_within("the alarm returns", disarmed.elapsed(), Duration::from_secs(3));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_survivor_that_lacks_only_a_role_raises_the_alarm() -> Result<()> {
+    let mut cluster = start_members(2).await?;
     let old = stop_and_copy(&mut cluster)?;
     cluster.start_all().await?;
     programs::run_quorate(&["role", "add", "reader", "--endpoints", &cluster.address])?;

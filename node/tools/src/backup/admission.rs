@@ -272,8 +272,8 @@ impl Backup<'_> {
             ),
         };
         let remedy = if options.for_member {
-            "stop all members, move their data directories away and start them with --restore-from and \
-             --initial-cluster-state=new, or choose another --backup-to"
+            "stop all members, move their --data-dir and --wal-dir away and start them with --restore-from \
+             and --initial-cluster-state=new, or choose another --backup-to"
                 .to_owned()
         } else {
             format!(
