@@ -9,7 +9,7 @@
 
 use super::{Case, Class, Moment, Outcome, ballast, kind::Directories};
 use crate::verifier;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use harness::{files, history::WHOLE_LOG, prelude::*, random::Random};
 use nix::sys::signal::Signal;
 use std::{collections::BTreeMap, fs, path::PathBuf};
@@ -141,6 +141,9 @@ impl Trial {
         }
         self.examine_victims(false).await?;
         self.spawn(&holders)?;
+        if whole_directory {
+            self.accept_loss().await?;
+        }
         self.check_victims().await?;
         self.replace_victims().await?;
         self.history.progress(WRITES).await
@@ -284,6 +287,17 @@ impl Trial {
             Some(repair) => (Outcome::Repaired, format!("logs {repair:?} and leads")),
             None => (Outcome::Harmless, "leads".into()),
         })
+    }
+
+    /// A holder raises the alarm if its leader lacks committed entries. Disarms it until all holders serve, so that
+    /// the history can be completed and checked.
+    async fn accept_loss(&self) -> Result<()> {
+        eventually("the holders serve without an alarm", async || {
+            programs::run_quorate(&["alarm", "disarm", "--endpoints", &self.cluster.endpoints()])?;
+            let ready = join_all(self.holders.iter().map(|holder| self.cluster.members[*holder].is_ready()));
+            Ok(!ready.await.contains(&false))
+        })
+        .await
     }
 
     /// Stops the victims, and searches the data of those that have served for remaining damage.
