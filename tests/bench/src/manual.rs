@@ -53,10 +53,23 @@ fn markdown(report: &Report, charts: &[Chart]) -> String {
          Both servers sync each write. Absolute figures depend on the machine, so compare the two servers, and ignore \
          differences\nbelow a quarter. [The method](benchmark-method.md) describes each load, and how to repeat the run.\n\n\
          ## At a glance\n{charts}{}\n## All figures\n{}",
-        report.setting.join("\n"),
+        report.setting.iter().cloned().chain(omissions(report)).collect::<Vec<_>>().join("\n"),
         losses(report).markdown(),
         report.markdown_tables(),
     )
+}
+
+/// A reader must not take a section that was left out for one without losses.
+fn omissions(report: &Report) -> Option<String> {
+    let sections = [
+        ("Kubernetes", report.kubernetes.len()),
+        ("small values", report.speed.len()),
+        ("the footprint of a million keys", report.footprint.len()),
+        ("more data than memory", report.large.len()),
+        ("pauses during maintenance and failures", report.never_stops.len()),
+    ];
+    let omitted: Vec<_> = sections.iter().filter(|(_, rows)| *rows == 0).map(|(name, _)| *name).collect();
+    (!omitted.is_empty()).then(|| format!("Not measured in this run: {}.", omitted.join(", ")))
 }
 
 struct Chart {
