@@ -124,7 +124,8 @@ fn readme_stays_short() {
     );
 }
 
-/// The last column names tests: a function in backticks, or the text of a claim in quotation marks.
+/// Each limit has a row in docs/testing/limits.md. Its last column names tests: a function in backticks, or the
+/// text of a claim in quotation marks.
 #[test]
 fn limits_name_code_and_tests_that_exist() {
     let page = document("docs/reference/limits.md");
@@ -134,12 +135,16 @@ fn limits_name_code_and_tests_that_exist() {
     let constants =
         spans(&page).filter(|name| name.chars().all(|letter| letter.is_uppercase() || letter == '_'));
     let mut wrong: Vec<&str> = constants.filter(|name| !words.contains(name)).collect();
-    for tests in prose(&page).filter_map(|row| Some(row.rsplit_once(" | ")?.1)) {
+    let tested = document("docs/testing/limits.md");
+    let tables = page.split("\n\n").filter(|table| table.starts_with("| what | limit |"));
+    let limits = tables.flat_map(str::lines).filter_map(|row| Some(row.split_once(" | ")?.0));
+    wrong.extend(limits.filter(|limit| !tested.contains(&format!("{limit} |"))));
+    for tests in prose(&tested).filter_map(|row| Some(row.rsplit_once(" | ")?.1)) {
         wrong.extend(spans(tests).filter(|name| !words.contains(name)));
         let claims = tests.split('"').skip(1).step_by(2);
         wrong.extend(claims.filter(|claim| !code.contains(claim)));
     }
-    assert_none(wrong, "docs/reference/limits.md names constants or tests that no longer exist");
+    assert_none(wrong, "these constants, tests or rows of docs/{reference,testing}/limits.md are missing");
 }
 
 /// The tables of real bugs name a mutant as `NAME`, and a test as `FILE FUNCTION`.
