@@ -113,9 +113,10 @@ pub fn admit(branches: &[Branch], writer: &Writer<'_>) -> Result<(), Refusal> {
     if let Some(heir) = branches.iter().find(is_heir).and_then(|heir| heir.lineage.id) {
         return Err(Refusal::Succeeded(heir));
     }
-    let recoveries = || writer.lineage.forks.iter().take_while(|fork| fork.log.is_some());
     let is_ahead = |branch: &&Branch| {
-        recoveries()
+        writer
+            .lineage
+            .recoveries()
             .filter(|fork| fork.parent == branch.lineage.id)
             .any(|fork| fork.revision < branch.last || writer.has_last_change == Some(false))
     };

@@ -95,10 +95,15 @@ impl Lineage {
         self.forks.iter().find(|fork| fork.parent == Some(ancestor))
     }
 
-    /// The last entry of another cluster that this lineage certainly has. A restore may have dropped any entry, so
-    /// only the recoveries since the last restore count. For a process without a lineage, its cluster id decides.
+    /// The recoveries since the last restore, the newest first. Unlike a restore, they keep all that the survivor had.
+    pub fn recoveries(&self) -> impl Iterator<Item = &Fork> {
+        self.forks.iter().take_while(|fork| fork.log.is_some())
+    }
+
+    /// The last entry of another cluster that this lineage certainly has. For a process without a lineage, its cluster
+    /// id decides.
     pub(crate) fn kept_of(&self, peer: &PeerIdentity) -> Option<LogId> {
-        let mut recoveries = self.forks.iter().map_while(|fork| Some((fork.parent, fork.log?)));
+        let mut recoveries = self.recoveries().filter_map(|fork| Some((fork.parent, fork.log?)));
         let kept = recoveries.find(|(parent, log)| match peer.lineage {
             Some(_) => *parent == peer.lineage,
             // Imported data is of the parent only if the survivor, too, has continued from etcd's data.

@@ -5,8 +5,8 @@ use super::size::StateSize;
 use crate::cluster::feature_level::FeatureLevels;
 use crate::cluster::lineage::Lineage;
 use crate::command::{
-    Alarm, COMMAND_BYTES, Command, CompareTarget, Member, MemberAttributes, Op, OpReply, Prepared, Range,
-    RangeReply, RequestError, SizeLimit, SortTarget, Txn, TxnReply, prepare, raft_request_bytes,
+    Alarm, AlarmKind, COMMAND_BYTES, Command, CompareTarget, Member, MemberAttributes, Op, OpReply, Prepared,
+    Range, RangeReply, RequestError, SizeLimit, SortTarget, Txn, TxnReply, prepare, raft_request_bytes,
 };
 use crate::kv::auth::{Auth, AuthChange, AuthError, Caller};
 use crate::kv::lease::{Lease, LeaseCounts};
@@ -165,6 +165,12 @@ impl<R: StateReader> View<R> {
     #[must_use]
     pub fn alarms(&self) -> &[Alarm] {
         &self.alarms
+    }
+
+    /// Whether the alarm [`AlarmKind::Superseded`] is raised.
+    #[must_use]
+    pub fn is_superseded(&self) -> bool {
+        self.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Superseded)
     }
 
     /// The feature levels of the cluster and of its members.

@@ -185,8 +185,7 @@ impl Supervisor {
     /// Ends early if an operator disarms the alarm: only the next child can raise it again, and until then the
     /// cluster accepts writes.
     async fn wait(&self, pause: Duration) {
-        let has_alarm =
-            || self.backend.current().alarms().iter().any(|alarm| alarm.kind == AlarmKind::Superseded);
+        let has_alarm = || self.backend.current().is_superseded();
         let (began, had_alarm) = (Instant::now(), has_alarm());
         while began.elapsed() < pause && (has_alarm() || !had_alarm) {
             sleep(INTERVAL).await;

@@ -2,7 +2,7 @@
 
 use super::PeerIdentity;
 use crate::cluster::lineage::Lineage;
-use crate::command::{AlarmKind, Command, ConfirmedLog, Member, decode_command};
+use crate::command::{Command, ConfirmedLog, Member, decode_command};
 use crate::machine::View;
 use crate::storage::StateReader;
 use crate::types::entry::{Configuration, Payload};
@@ -41,7 +41,7 @@ pub struct Roster {
     pub began_empty: bool,
     /// The state comes from files, and the members have not yet compared it and drawn a lineage.
     pub is_imported: bool,
-    /// The alarm [`AlarmKind::Superseded`] is raised.
+    /// See [`View::is_superseded`].
     pub is_superseded: bool,
 }
 
@@ -104,7 +104,7 @@ impl Roster {
             began_empty: view.lineage().id.is_some() && !view.lineage().is_from_files,
             is_imported: view.import_check().is_some()
                 || view.lineage().is_from_files && view.lineage().id.is_none(),
-            is_superseded: view.alarms().iter().any(|alarm| alarm.kind == AlarmKind::Superseded),
+            is_superseded: view.is_superseded(),
         }
     }
 

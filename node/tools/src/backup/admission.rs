@@ -77,7 +77,7 @@ impl Found {
         let (origin, tip) = (store.origin(&own)?, newest.and_then(Result::ok).map(|body| body.tip));
         let readable = if tip.is_some() { tip } else { store.tip(&own)? };
         // A recovery keeps the count of its parent. A restore may have chosen an earlier moment.
-        let mut recoveries = identity.lineage.forks.iter().take_while(|fork| fork.log.is_some());
+        let mut recoveries = identity.lineage.recoveries();
         let parent =
             ancestor.filter(|history| recoveries.any(|fork| fork.parent == Some(history.folder.lineage)));
         let counted = match parent {

@@ -20,10 +20,7 @@ use crate::{
     service::Service,
 };
 use futures::future::join_all;
-use quorate_core::{
-    command::{AlarmKind, Member},
-    types::LineageId,
-};
+use quorate_core::{command::Member, types::LineageId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     sync::Arc,
@@ -213,7 +210,7 @@ fn symptoms<B: Backend>(service: &Service<B>, quota_bytes: i64) -> Symptoms {
     let raft = service.backend.status().raft;
     let age_ms = now_ms().saturating_sub(view.lineage().began.0);
     Symptoms {
-        is_superseded: view.alarms().iter().any(|alarm| alarm.kind == AlarmKind::Superseded),
+        is_superseded: view.is_superseded(),
         restored: view.lineage().forks.first().map(|fork| (age_ms, fork.revision.0)),
         shortage: raft.shortage,
         trouble: raft.trouble,

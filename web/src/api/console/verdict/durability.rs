@@ -21,9 +21,9 @@ pub(super) fn backup(evidence: &Evidence<'_>) -> Option<Finding> {
     };
     if backup.is_refused {
         let cause = "The cluster has no backup: `--backup-to` has data that this cluster lacks.";
-        let next_step = "Read the log of the leader. Start all members with empty data directories and \
-                         `--restore-from` and `--initial-cluster-state=new`, or choose a new `--backup-to` if the \
-                         cluster has the wanted data.";
+        let next_step = "Read the log of the leader. Start all members with empty data directories (and an empty \
+                         `--wal-dir`), `--restore-from` and `--initial-cluster-state=new`, or choose a new \
+                         `--backup-to` if the cluster has the wanted data.";
         return Some(Finding::new(Kind::BackupRefused, names, cause.into(), next_step));
     }
     let cause = if backup.behind_ms >= BEHIND_MS {
