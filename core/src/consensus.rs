@@ -168,6 +168,7 @@ impl Consensus {
         applied: LogIndex,
         now: Now,
     ) -> Self {
+        let may_reuse_term = !recovered.holds_only_bootstrap();
         let Recovered { term, vote, commit, before, entries, planner, .. } = recovered;
         let mut membership = Membership::new(applied, configuration);
         for entry in entries.iter().filter(|entry| entry.id.index > applied) {
@@ -202,6 +203,8 @@ impl Consensus {
             leader_heard: now.monotonic,
             election_at: now.monotonic,
             ask_again_at: now.monotonic,
+            campaign_term: term,
+            may_reuse_term,
             log,
             membership,
             history,

@@ -343,6 +343,7 @@ fn snapshot_messages() -> Vec<SnapshotMessage> {
             revision: Revision(200),
             compact_revision: Revision(-1),
             configuration: configuration(),
+            confirmed_logs: [(MemberId(2), id(3, 290))].into(),
             bytes: 70_000,
         })),
         SnapshotMessage::Fetch { snapshot, run: 1, after: None },

@@ -143,7 +143,9 @@ impl Site {
     fn take_turn(&mut self, at: usize) -> Checked {
         let machine = &mut self.machines[at];
         let Run::Member(process) = &mut machine.run else { return Ok(()) };
+        let had_alarm = process.view.is_superseded();
         let turn = process.turn(self.now, &mut machine.disk);
+        let raises_alarm = !had_alarm && process.view.is_superseded();
         if turn.has_acknowledged {
             if machine.flags.tenant == stories::PRODUCTION {
                 self.highest = self.highest.max(process.view.revision());
@@ -152,6 +154,9 @@ impl Site {
             machine.check_served_keys()?;
         }
         self.links.send(&mut self.machines, at, turn.sent, self.now.monotonic);
+        if raises_alarm {
+            self.note(at, "has the alarm CORRUPT");
+        }
         if let Some(end) = turn.end {
             self.note(at, &format!("ends: {end}"));
             self.machines[at].on_end(&end, self.now, &mut self.rng);

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, Term};
 use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
+use rand_core::RngCore;
 
 /// After the leader's connection closed, a follower starts a pre-vote within the election timeout divided by
 /// this. Two followers split the vote only if their random delays differ by less than a round trip. In that
@@ -33,6 +34,20 @@ impl Shared {
             let drawn = self.draw_below(self.settings.election_timeout / FIRST_TIMEOUT_DIVISOR);
             self.election_at = self.election_at.min(self.now + early + drawn + self.campaign_delay());
         }
+    }
+
+    /// The term for a new campaign.
+    ///
+    /// Raft takes two entries with the same term and index to be equal (§5.3). A majority on old disks would lead the
+    /// next term a second time, and a member with the newest disk would mistake the new entries for its own. With
+    /// another term, that member sees a conflict with its committed entries, and keeps them.
+    fn draw_next_term(&mut self) -> Term {
+        let next = self.term.next();
+        let skipped_max = self.settings.limits.skipped_terms_max;
+        if !self.may_reuse_term || skipped_max == 0 || self.configuration().members().len() < 2 {
+            return next;
+        }
+        Term(next.0 + self.rng.next_u64() % skipped_max)
     }
 
     fn other_voters(&self) -> Vec<MemberId> {
@@ -125,7 +140,7 @@ impl Consensus {
         shared.ask_again_at = shared.now + shared.settings.heartbeat_interval;
         let (member, end) = (shared.member(), shared.log.last());
         let (votes, term, message) = match &self.state {
-            State::PreCandidate(votes) => (votes, shared.term.next(), RaftMessage::PreVote { end }),
+            State::PreCandidate(votes) => (votes, shared.campaign_term, RaftMessage::PreVote { end }),
             // The candidate's own vote counts once it is durable. Requests to others leave only then.
             State::Candidate(votes) if votes.contains_key(&member) => {
                 (votes, shared.term, RaftMessage::RequestVote { end, transfer: false })
@@ -171,6 +186,7 @@ impl Consensus {
             shared.election_at = shared.now + shared.settings.election_timeout;
             return self.ask_again(out);
         }
+        shared.campaign_term = shared.draw_next_term();
         if !shared.settings.pre_vote {
             return self.become_candidate(false, out);
         }
@@ -180,9 +196,10 @@ impl Consensus {
         self.count_votes(out);
     }
 
-    /// Starts a new term with this member's own vote.
+    /// Starts the term of the campaign, with this member's own vote.
     fn become_candidate(&mut self, transfer: bool, out: &mut Vec<ConsensusEffect>) {
-        self.begin_term(self.shared.term.next(), Some(self.shared.member()), out);
+        self.begin_term(self.shared.campaign_term, Some(self.shared.member()), out);
+        self.shared.may_reuse_term = false;
         self.state = State::Candidate(BTreeMap::new());
         let shared = &mut self.shared;
         shared.rearm();
@@ -241,7 +258,7 @@ impl Consensus {
         if !granted && term > self.shared.term {
             return self.begin_term(term, None, out);
         }
-        let asked = self.shared.term.next();
+        let asked = self.shared.campaign_term;
         if let State::PreCandidate(votes) = &mut self.state
             && (!granted || term == asked)
         {
@@ -265,12 +282,14 @@ impl Consensus {
             self.become_follower(Some(leader), out);
         }
         self.shared.leader_heard = self.shared.now;
+        self.shared.may_reuse_term = false;
         self.shared.rearm();
         true
     }
 
     pub(super) fn on_timeout_now(&mut self, from: MemberId, out: &mut Vec<ConsensusEffect>) {
         if self.follow(from, out) && self.shared.may_lead() {
+            self.shared.campaign_term = self.shared.term.next();
             self.become_candidate(true, out);
         }
     }

@@ -6,7 +6,7 @@ use crate::kv::lease::{LeaseCall, LeaseTime};
 use crate::storage::Position;
 use crate::types::entry::{ChangeError, Configuration, ENTRY_OVERHEAD_BYTES, Entry};
 use crate::types::{LogId, LogIndex, MemberId, ReadId, RequestId, Revision, SnapshotId, Term};
-use alloc::{boxed::Box, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -153,6 +153,8 @@ pub struct Snapshot {
     pub compact_revision: Revision,
     /// The configuration at `last`, with both halves if it is joint.
     pub configuration: Configuration,
+    /// The last entry of its log that each member has confirmed, as of `last`.
+    pub confirmed_logs: BTreeMap<MemberId, LogId>,
     /// The approximate disk space that the state needs.
     pub bytes: u64,
 }

@@ -32,6 +32,10 @@ pub(super) struct Shared {
     pub(super) election_at: Monotonic,
     /// When a campaign repeats its requests to voters that have not granted their vote.
     pub(super) ask_again_at: Monotonic,
+    /// The term that the last campaign has asked for.
+    pub(super) campaign_term: Term,
+    /// Since its restart, this member has neither followed a leader nor started a term. Its disk may be an old one.
+    pub(super) may_reuse_term: bool,
     pub(super) log: Log,
     pub(super) membership: Membership,
     /// The members that have started and those that were removed, according to the applied log.

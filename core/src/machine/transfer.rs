@@ -69,8 +69,19 @@ impl<R: StateReader> Machine<R> {
             revision: tables.applied.revision,
             compact_revision: tables.compact_revision,
             configuration,
+            confirmed_logs: tables.confirmed,
             bytes: self.view.snapshot_bytes(),
         }))
+    }
+
+    /// Whether a state claims to follow this one, but lacks this member's last confirmation of its log. Only this
+    /// member proposes one, so the sender's history has left this member's before it.
+    pub(crate) fn is_forgotten_by(&self, snapshot: &Snapshot) -> bool {
+        let member = self.member();
+        snapshot.last.index >= self.applied().index
+            && snapshot.configuration.contains(member)
+            && snapshot.confirmed_logs.get(&member) < self.view.confirmed_logs().get(&member)
+            && !self.is_diverged()
     }
 
     /// Opens another store with the settings of this machine.

@@ -170,6 +170,7 @@ impl Display for ToLogHalf {
             Self::Digest(message) => write!(f, "send to all: {message}"),
             Self::AskForState { first } => write!(f, "needs a state for a log from {first} on"),
             Self::Undecided => write!(f, "no quorum agrees on a state"),
+            Self::OutdatedLeader(peer) => write!(f, "the state of n{peer} lacks a committed entry"),
             Self::FeatureLevel { cluster, due: None } => write!(f, "feature level {cluster}"),
             Self::FeatureLevel { cluster, due: Some(due) } => {
                 write!(f, "feature level {cluster}, announce {}", due.newest)

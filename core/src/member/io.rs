@@ -249,6 +249,8 @@ pub enum ToLogHalf {
     AskForState { first: LogIndex },
     /// No quorum agrees on a state: raise the CORRUPT alarm.
     Undecided,
+    /// That member has offered a state that lacks a committed entry.
+    OutdatedLeader(MemberId),
     /// The cluster's feature level, and the announcement that this member must make. Only sent after a
     /// change.
     FeatureLevel { cluster: FeatureLevel, due: Option<LevelAnnouncement> },

@@ -242,7 +242,8 @@ impl World {
             learners_max: 1,
             priority: self.options.priorities.get(id as usize - 1).copied().unwrap_or(1),
             seed: rng_seed,
-            limits: self.options.limits,
+            // Consecutive terms keep the traces readable.
+            limits: Limits { skipped_terms_max: 0, ..self.options.limits },
         };
         let synced = member.synced;
         if synced > LogIndex(0) {

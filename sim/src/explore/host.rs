@@ -302,7 +302,7 @@ impl Process {
             strict_reconfig: false,
             learners_max: 1,
             seed: SEED,
-            limits: Limits::default(),
+            limits: Limits { skipped_terms_max: 0, ..Limits::default() },
         };
         let (history, applied) = (MemberHistory::default(), LogIndex(0));
         Self {

@@ -10,8 +10,8 @@ use quorate_core::consensus::{Configuration, Envelope, Limits, Settings};
 use quorate_core::kv::auth::Caller;
 use quorate_core::machine::Machine;
 use quorate_core::member::{
-    self, Body, LogEffect, LogHalf, LogInput, MemberEvent, MemberReply, MemberSettings, Request, StateEffect,
-    StateHalf, StateInput, StoreDone, StoreWork, WalDone, WalWork,
+    self, Body, LogEffect, LogHalf, LogInput, MemberEvent, MemberReply, MemberSettings, Request,
+    SnapshotLimits, StateEffect, StateHalf, StateInput, StoreDone, StoreWork, SyncLimits, WalDone, WalWork,
 };
 use quorate_core::types::{BatchNumber, LocalRequestId, Now};
 use quorate_core::wal::Recovered;
@@ -83,9 +83,14 @@ impl Process {
             strict_reconfig: true,
             learners_max: 1,
             seed: seed(rng),
-            limits: Limits::default(),
+            limits: Limits { retained_entries: 0, absent_after: ELECTION_TIMEOUT, ..Limits::default() },
         };
-        let (log, state) = member::open(settings, MemberSettings::default(), log, members, machine, now);
+        let halves = MemberSettings {
+            sync: SyncLimits { entries: 100, ..SyncLimits::default() },
+            snapshot: SnapshotLimits { retry: ELECTION_TIMEOUT / 2, ..SnapshotLimits::default() },
+            ..MemberSettings::default()
+        };
+        let (log, state) = member::open(settings, halves, log, members, machine, now);
         Self {
             log,
             inbox: Vec::new(),

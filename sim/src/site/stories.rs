@@ -4,6 +4,8 @@
 use super::machine::{Disk, Flags, Run};
 use super::{Checked, Site};
 use crate::checks::invariants::Checker;
+use quorate_core::command::{Alarm, AlarmChange, AlarmKind, Command};
+use quorate_core::types::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const PRODUCTION: &str = "production";
@@ -11,6 +13,8 @@ const ALL: [usize; 3] = [0, 1, 2];
 const STORIES_MAX: u64 = 3;
 /// Ten election timeouts, in which the members can notice a situation.
 const NOTICE_TICKS: u64 = 100;
+/// These fill more than a segment of the WAL.
+const OUTGROWING_PUTS: u64 = 300;
 
 type Story = fn(&mut Site) -> Checked;
 
@@ -24,7 +28,7 @@ pub(super) fn tell(site: &mut Site) -> Checked {
         site.start(&ALL)?;
     }
     site.serve(&ALL)?;
-    let stories: [Story; 10] = [
+    let stories: [Story; 11] = [
         lost_disk,
         outdated_list,
         recycled_address,
@@ -32,6 +36,7 @@ pub(super) fn tell(site: &mut Site) -> Checked {
         old_copy,
         clone,
         old_disks,
+        old_majority,
         recovery,
         drill,
         restore,
@@ -172,6 +177,7 @@ fn late_volumes(site: &mut Site) -> Checked {
         return lose_all_disks(site, &keys).map(drop);
     }
     let empty = site.machines[0].disk.keys.clone();
+    let has_grown = site.machines[0].process().is_some_and(|own| !own.roster().has_only_founders);
     for (at, volume) in volumes.into_iter().enumerate() {
         restart_on(site, at, volume)?;
         site.pass(NOTICE_TICKS / 2)?;
@@ -182,6 +188,18 @@ fn late_volumes(site: &mut Site) -> Checked {
             return Err((Checker::Lineage, format!("{} shares keys with the empty cluster", real.flags)));
         }
     }
+    // The real cluster cannot know that one with equal flags and a further member is the wrong one.
+    if has_grown { disarm(site) } else { Ok(()) }
+}
+
+fn disarm(site: &mut Site) -> Checked {
+    site.until("production has a leader", |site| {
+        matches!(&site.machines[0].run, Run::Member(own) if own.is_ready && own.log.status().leader.is_some())
+    })?;
+    let alarm = Alarm { member: MemberId(0), kind: AlarmKind::Corrupt };
+    let own = site.machines[0].process().expect("it has a leader");
+    own.propose(&Command::Alarm(AlarmChange { alarm, active: false }));
+    site.note(0, "disarms the alarm CORRUPT");
     Ok(())
 }
 
@@ -218,6 +236,50 @@ fn old_disks(site: &mut Site) -> Checked {
     let copies = ALL.map(|at| site.machines[at].disk.clone());
     site.serve(&ALL)?;
     go_back(site, copies)
+}
+
+/// Two machines return to old disks, and write without the third. No backup can tell them. Then the third returns.
+fn old_majority(site: &mut Site) -> Checked {
+    const MAJORITY: [usize; 2] = [0, 1];
+    site.stop(&ALL);
+    let copies = MAJORITY.map(|at| site.machines[at].disk.clone());
+    site.start(&ALL)?;
+    site.serve(&ALL)?;
+    site.serve(&ALL)?;
+    site.stop(&ALL);
+    site.buckets.iter_mut().for_each(|bucket| bucket.is_unreachable = true);
+    let newest = ALL.map(|at| site.machines[at].disk.clone());
+    for (at, copy) in MAJORITY.into_iter().zip(copies) {
+        site.mount(at, copy);
+    }
+    site.start(&MAJORITY)?;
+    site.serve(&MAJORITY)?;
+    if site.rng.permille(500) {
+        outgrow_log(site, &MAJORITY)?;
+    }
+    let keys = &newest[2].keys | &site.machines[0].disk.keys;
+    site.start(&[2])?;
+    have_or_refuse(site, &ALL, &keys)?;
+    mount_all(site, newest);
+    site.buckets.iter_mut().for_each(|bucket| bucket.is_unreachable = false);
+    site.start(&ALL)
+}
+
+/// Writes until these machines have deleted their present entries, so that an absent member needs a snapshot.
+fn outgrow_log(site: &mut Site, machines: &[usize]) -> Checked {
+    for &at in machines {
+        let status = |site: &Site| match &site.machines[at].run {
+            Run::Member(process) => Some(process.log.status()),
+            _ => None,
+        };
+        let present = status(site).map(|status| status.committed);
+        for _ in 0..OUTGROWING_PUTS {
+            site.puts += 1;
+            site.machines[at].put(site.puts);
+        }
+        site.until("the log is deleted", |site| status(site).map(|status| status.first) > present)?;
+    }
+    Ok(())
 }
 
 fn go_back(site: &mut Site, old: [Disk; 3]) -> Checked {

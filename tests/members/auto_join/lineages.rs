@@ -110,27 +110,25 @@ async fn a_majority_on_old_disks_stops_writing_when_the_newest_disk_returns() ->
         files::copy(&member.data_dir, copy.as_ref())?;
     }
     cluster.start_all().await?;
-    // Raft cannot tell two entries with the same term and index apart, so the copies must not reach this term early.
-    for index in [0, 1, 2, 0, 1, 0] {
-        cluster.move_leader(index).await?;
-    }
     set(&cluster, "k", "newest").await?;
     assert_eq!(value(&cluster.members[2], "k").await?, "newest");
     let newest = cluster.members[2].client.status().await?;
     cluster.members[2].stop().await?;
     cluster.kill_all()?;
     cluster.members.iter_mut().zip(&copies).for_each(|(member, copy)| drop(mount(member, copy)));
-    // With later terms and longer logs, their hellos do not reveal the copies.
-    let mut term = 0;
-    while term <= newest.raft_term + 1 {
+    // If the copies start with later terms and longer logs, their hellos do not reveal them.
+    let mut terms = Vec::new();
+    while terms.iter().filter(|term| **term > newest.raft_term).count() < 2 {
         cluster.kill_all()?;
         cluster.members[..2].iter_mut().try_for_each(Member::spawn)?;
-        term = eventually("the log of the copies is longer", async || {
+        let term = eventually("the log of the copies is longer", async || {
             cluster.set("k", "old").await?;
             let status = cluster.status().await?;
             Ok((status.raft_index > newest.raft_index + 5).then_some(status.raft_term))
         })
         .await?;
+        assert_ne!(term, newest.raft_term, "the copies have repeated a term");
+        terms.push(term);
     }
     cluster.members[2].spawn()?;
     eventually("writes fail", async || {

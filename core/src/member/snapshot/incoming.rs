@@ -468,6 +468,7 @@ mod tests {
             revision: Revision(1),
             compact_revision: Revision(-1),
             configuration: Default::default(),
+            confirmed_logs: Default::default(),
             bytes: 0,
         };
         let mut incoming = Incoming::new(limits, StateNumber(0), start);

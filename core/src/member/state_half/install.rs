@@ -38,6 +38,10 @@ impl<R: StateReader> StateHalf<R> {
             }
             ToStateHalf::StopSnapshot(to) => self.outgoing.stop(to, out),
             ToStateHalf::Snapshot { from, message } => match message {
+                // This state may be the last copy of acknowledged writes, and no log is left to compare.
+                SnapshotMessage::Offer(snapshot) if self.machine.is_forgotten_by(&snapshot) => {
+                    out.push(StateEffect::Log(ToLogHalf::OutdatedLeader(from)))
+                }
                 SnapshotMessage::Offer(snapshot) => {
                     let replaces = self.machine.is_diverged();
                     self.incoming.on_offer(now, from, *snapshot, self.machine.applied().index, replaces, out);
