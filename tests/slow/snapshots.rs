@@ -130,8 +130,9 @@ async fn catch_up(shape: Shape, speed: Speed) -> Result<()> {
     test.install(RECEIVER).await?;
     let sent = test.sent()?;
     println!("{sent} bytes were sent for a state of {whole}");
+    // Until the leader has connected again, it sends through the connection that the receiver has opened.
     assert!(
-        test.link.delayed_bytes() >= shape.keys * shape.value_bytes,
+        test.link.delayed_bytes() >= shape.keys * shape.value_bytes / 2,
         "the snapshot has bypassed the link"
     );
     assert_eq!(test.cluster.members[RECEIVER].client.metric(INSTALLED)?, 1.0);
