@@ -133,7 +133,9 @@ async fn beside_logins(cluster: &Cluster, logins: usize, time: Duration) -> Resu
         let load = Load::start(Pace::Clients(PUTTERS, Duration::ZERO), async move |putter, _| {
             match putters[putter].set("small", "v").await {
                 // A put that timed out on the server also counts with its full duration.
-                Err(status) if status.code() != Code::Unavailable => Err(status.into()),
+                Err(status) if ![Code::Unavailable, Code::DeadlineExceeded].contains(&status.code()) => {
+                    Err(status.into())
+                }
                 _ => Ok(()),
             }
         });
