@@ -1,7 +1,7 @@
 // Claims about each page: first with an empty store, then with content.
 
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
 import { dialog, follow, go, inspect, open, press, sees, verdict } from './browser.js';
 import { coordinate, fill } from './data.js';
@@ -10,15 +10,15 @@ import { base64, call, get, put, settings, stopCommands, until } from './members
 const LOAD_BYTES_MAX = 200_000;
 const IDLE_MS = 6000;
 
-/** Processor time of the threads of all members. */
+/** The unit of the times in /proc/PID/stat. */
+const TICK_MS = 10;
+
+/** Processor time of all members, including their threads that have ended (proc_pid_stat(5), fields 14 and 15). */
 function membersMs() {
-  const threads = settings.pids.flatMap((pid) =>
-    readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`),
+  const ticks = settings.pids.flatMap((pid) =>
+    readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ').at(-1).split(' ').slice(11, 13),
   );
-  return threads.reduce(
-    (sum, thread) => sum + parseInt(readFileSync(`${thread}/schedstat`, 'utf8')) / 1e6,
-    0,
-  );
+  return ticks.reduce((sum, count) => sum + count * TICK_MS, 0);
 }
 
 /** The percentage of a processor that each of the clocks counts while nothing happens. */
