@@ -173,6 +173,6 @@ pub fn open<R: StateReader>(
         );
         log.lose_state();
     }
-    log.remember_time(machine.v2_times().0);
+    log.remember(machine.v2_times().0, machine.view().state_size());
     (log, StateHalf::new(machine, &settings, state, now))
 }

@@ -25,6 +25,7 @@ use crate::command::{Command, Prepared, RequestError, encode_command};
 use crate::consensus::{self, Configuration, Consensus, DiskShortage, Envelope, RaftStatus, Role};
 use crate::consensus::{ConsensusEffect, ConsensusInput, MemberHistory, Proposal, Reconfiguration, Waiter};
 use crate::kv::lease::Lease;
+use crate::machine::StateSize;
 use crate::types::timeline::Timeline;
 use crate::types::{
     Incarnation, LeaseId, LocalRequestId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId, Revision,
@@ -638,9 +639,11 @@ impl LogHalf {
         self.consensus.lose_state();
     }
 
-    /// See [`Consensus::remember_time`].
-    pub(super) fn remember_time(&mut self, time: WallMs) {
+    /// Takes over from the stored state what requests need before the state half's first report. Without the
+    /// size, the first writes after a start would pass any quota.
+    pub(super) fn remember(&mut self, time: WallMs, size: StateSize) {
         self.consensus.remember_time(time);
+        self.disk.size = size;
     }
 
     fn check_invariants(&self) {

@@ -1,20 +1,20 @@
 //! Tests the replies of the log half: each request gets one, and a reported outcome is true.
 
 use quorate_core::command::limit::Limit;
-use quorate_core::command::{Command, Put, RequestError, prepare};
+use quorate_core::command::{Command, Put, RequestError, encode_command, prepare};
 use quorate_core::consensus::{
     Configuration, Entry, Envelope, ForwardMessage, Limits, Message, Payload, RaftMessage, ReadMessage,
     Settings,
 };
 use quorate_core::kv::auth::Caller;
-use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
+use quorate_core::machine::{Machine, MachineInput, MachineLimits, MachineSettings};
 use quorate_core::member::{
     self, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberEvent, MemberLimits, MemberSettings,
     Request, ToLogHalf, WalDone, WalWork,
 };
 use quorate_core::types::{
-    ClusterId, Incarnation, LogId, LogIndex, MemberId, Monotonic, Now, ReadId, Revision, Term, WallMs,
-    WriteNumber,
+    ClusterId, Incarnation, LogId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId, Revision, Term,
+    WallMs, WriteNumber,
 };
 use quorate_core::wal::{Identity, Planner, WalSettings, bootstrap_entries};
 use quorate_testkit::MemoryStore;
@@ -55,6 +55,11 @@ impl Member {
     }
 
     pub(crate) fn starting_among(voters: u64, settings: MemberSettings) -> Self {
+        Self::starting_with(voters, settings, &[])
+    }
+
+    /// Its state has the result of these commands.
+    fn starting_with(voters: u64, settings: MemberSettings, commands: &[Command]) -> Self {
         let founders: Vec<_> = (1..=voters).map(|id| (MemberId(id), Vec::new())).collect();
         let (entries, configuration): (_, Configuration) = bootstrap_entries(&founders);
         let identity = Identity { cluster: ClusterId(1), member: MemberId(1) };
@@ -69,7 +74,14 @@ impl Member {
             incarnation: recovered.incarnation,
             limits: MachineLimits::default(),
         };
-        let machine = Machine::open(machine, MemoryStore::default()).unwrap();
+        let mut machine = Machine::open(machine, MemoryStore::default()).unwrap();
+        for command in commands {
+            let id = LogId { term: Term(1), index: machine.applied().index.next() };
+            let request = RequestId { member: MemberId(2), incarnation: Incarnation(1), sequence: 1 };
+            let payload = Payload::Command { request, command: encode_command(command) };
+            machine.step(MachineInput::Apply([Entry { id, payload }].into()), &mut Vec::new());
+            machine.flush(&mut Vec::new());
+        }
         let consensus = consensus_settings(MemberId(1), recovered.incarnation);
         let (half, _) = member::open(consensus, settings, recovered, configuration, machine, Now::default());
         let mut member = Self {
@@ -295,6 +307,16 @@ fn a_put_over_the_quota_is_rejected_and_raises_the_alarm_once() {
     assert_eq!(errors(&effects), local_ids.map(|local_id| (local_id, RequestError::NoSpace)));
     assert_eq!(forwards(&effects), 1, "only the request that raises the alarm");
     assert_eq!(member.half.consensus().last(), LogId { term: Term(1), index: LogIndex(3) });
+}
+
+#[test]
+fn the_quota_holds_before_the_first_report_of_the_state_half() {
+    let stored = Put { key: "a".into(), value: vec![1; 1_000].into(), ..Put::default() };
+    let settings = MemberSettings { quota_bytes: Some(1_000), ..MemberSettings::default() };
+    let mut member = Member::starting_with(3, settings, &[Command::Put(stored)]);
+    member.durable();
+    let local_id = member.request(put(), None);
+    assert_eq!(errors(&member.take_effects()), [(local_id, RequestError::NoSpace)]);
 }
 
 #[test]
