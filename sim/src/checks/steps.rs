@@ -75,7 +75,7 @@ impl StepChecks {
             leader: None,
             priorities: priorities::Priorities::default(),
             proposals: proposals::Proposals::default(),
-            requests: requests::Requests::default(),
+            requests: requests::Requests::new(view.size_bytes()),
             publication: publication::Publication::new(view.applied().index),
             snapshots: snapshots::Snapshots::default(),
             agreement: agreement::Agreement::default(),

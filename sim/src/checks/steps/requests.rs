@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 /// A half may check the deadlines of many requests together, and so notice one a little late.
 pub(super) const DEADLINE_SLACK: Duration = Duration::from_millis(100);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Requests {
     waiting: BTreeMap<LocalRequestId, Waiting>,
     stored_bytes: u64,
@@ -32,6 +32,10 @@ struct Waiting {
 }
 
 impl Requests {
+    pub fn new(stored_bytes: u64) -> Self {
+        Self { waiting: BTreeMap::new(), stored_bytes, knows_disk: false }
+    }
+
     pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
         self.record(step);
         let has_room = step.after.reads <= step.before.reads.max(step.raft.limits.pending_reads);
