@@ -569,6 +569,9 @@ pub enum RequestError {
     },
     /// This member could not read its own state store and is about to stop.
     StorageFailed,
+    /// A response has begun, but this member has given up the compacted state from which its rest would be read.
+    /// A write has been applied.
+    ReadTooSlowly,
     /// This member's state differs from a quorum's and is being replaced.
     Diverged,
     /// The caller lacks permission, or a change to users and roles is invalid.

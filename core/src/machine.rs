@@ -6,13 +6,15 @@ mod apply;
 pub(crate) mod compaction_hashes;
 mod compactor;
 mod divergence;
+pub(crate) mod earlier;
 mod effect;
 mod export;
 mod import_check;
 mod imported;
 mod leases;
 mod opening;
-pub(crate) mod previous;
+mod previous;
+mod rescue;
 mod size;
 mod tables;
 mod transfer;
@@ -26,7 +28,7 @@ pub use divergence::MemoryRot;
 pub use effect::{MachineEffect, MachineInput};
 pub use import_check::ImportCheck;
 pub use imported::{ImportWriter, Imported, ImportedVersion};
-pub use previous::PreviousValue;
+pub use rescue::Rescue;
 pub use size::StateSize;
 pub(crate) use transfer::note_receiving;
 pub use transfer::{Receiving, receiving};
@@ -45,6 +47,7 @@ use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use apply::{Applier, Fatal, OwnReply};
 use compaction_hashes::CompactionHashes;
 use compactor::{Compactor, Horizon};
+use earlier::Earlier;
 use write_behind::{Reached, WriteBehind};
 
 /// The limits of a machine, and the member and incarnation whose requests get a reply.
@@ -76,6 +79,10 @@ pub struct MachineLimits {
     pub checked_bytes: u64,
     /// Bytes of key-values in the reply to a command. The others stay [`crate::kv::mvcc::Unread`].
     pub reply_bytes: u64,
+    /// The memory for the rows of one command's tombstones. Further tombstones share rows, which are slower to read.
+    pub tombstone_bytes: usize,
+    /// The memory for states from before compactions, which slow clients still read. One is kept in any case.
+    pub earlier_bytes: u64,
     /// The tolerated garbage. A nearly full disk lowers it.
     pub cleaning: CleaningLimits,
     /// The members compare the digest at every entry whose index is a multiple of this number. It must be
@@ -94,6 +101,8 @@ impl Default for MachineLimits {
             checkpoint_bytes: 8 << 20,
             checked_bytes: 4 << 20,
             reply_bytes: 16 << 10,
+            tombstone_bytes: 1 << 20,
+            earlier_bytes: u64::MAX,
             cleaning: CleaningLimits::default(),
             digest_entries: 512,
             feature_level: FeatureLevel::NEWEST,
@@ -118,6 +127,7 @@ pub struct Machine<R: StateReader> {
     behind: WriteBehind,
     compactor: Compactor,
     hashes: CompactionHashes,
+    earlier: Earlier<R>,
     /// Whether the disk of a member is nearly full. Then cleaning is urgent, and checkpoints wait.
     is_full: bool,
     /// See [`Self::save_space`].
@@ -153,18 +163,25 @@ impl<R: StateReader> Machine<R> {
     /// # Errors
     /// As [`stored_applied`], or the cluster uses a newer feature level than this release supports.
     pub fn open(settings: MachineSettings, reader: R) -> Result<Self, ReadFailed> {
+        let machine = Self::open_unchecked(settings, reader)?;
+        opening::check_some(&machine.applier.store, machine.limits.checked_bytes)?;
+        Ok(machine)
+    }
+
+    /// Reads no value.
+    fn open_unchecked(settings: MachineSettings, reader: R) -> Result<Self, ReadFailed> {
         let tables = tables::Tables::load(&reader)?;
         tables.levels.check(settings.limits.feature_level).map_err(ReadFailed::Rejected)?;
         let v2 = SpaceWriter::open(&reader)?;
         let (store, index_log) = opening::open_store(reader, &tables)?;
-        opening::check_some(&store, settings.limits.checked_bytes)?;
         let own_requests = (settings.member, settings.incarnation);
         let applier = Applier::new(own_requests, (store, index_log), tables, v2, settings.limits);
         let (hashes, reached) = (CompactionHashes::default(), reached(&applier));
         let machine = Self {
             limits: settings.limits,
-            view: Arc::new(applier.snapshot(hashes.kept())),
+            view: Arc::new(applier.snapshot(hashes.kept(), Earlier::default())),
             hashes,
+            earlier: Earlier::default(),
             saves_space: false,
             is_full: applier.is_raised(AlarmKind::DiskFull),
             behind: WriteBehind::new(reached),
@@ -184,8 +201,12 @@ impl<R: StateReader> Machine<R> {
     pub fn bootstrap(&mut self, configuration: Configuration) {
         if self.applier.bootstrap(configuration) {
             self.dirty = true;
-            self.view = Arc::new(self.applier.snapshot(self.hashes.kept()));
+            self.view = Arc::new(self.snapshot());
         }
+    }
+
+    fn snapshot(&self) -> View<R> {
+        self.applier.snapshot(self.hashes.kept(), self.earlier.clone())
     }
 
     /// See [`MachineSettings`].
@@ -353,7 +374,7 @@ impl<R: StateReader> Machine<R> {
             return;
         }
         if self.dirty {
-            self.view = Arc::new(self.applier.snapshot(self.hashes.kept()));
+            self.view = Arc::new(self.snapshot());
             out.push(MachineEffect::Publish(self.view()));
             self.dirty = false;
         }
@@ -415,12 +436,33 @@ impl<R: StateReader> Machine<R> {
         self.compactor.counts
     }
 
+    /// Whether a state from before a compaction is kept, so that [`Self::sweep`] is due.
+    pub(crate) fn keeps_earlier(&self) -> bool {
+        !self.earlier.is_empty()
+    }
+
+    /// See [`Earlier::sweep`].
+    pub(crate) fn sweep(&mut self, is_short: bool) {
+        self.dirty |= self.earlier.sweep(is_short);
+    }
+
+    /// A cleaning that leaves no row of a finished compaction. `None` for a diverged state, which stays as it is.
+    #[must_use]
+    pub fn thorough_cleaning(&self) -> Option<Cleaning> {
+        let (needed, limits) = (self.compactor.synced.index_log_from, self.limits.cleaning.thorough());
+        (!self.failed && !self.is_diverged()).then(|| Cleaning::new(&self.applier.store, needed, limits))
+    }
+
     /// Does one slice of each kind of work, so that none can starve another.
     fn background_work(&mut self, out: &mut Vec<MachineEffect<R>>) {
         let (leaves, may_checkpoint) = (self.limits.slice_leaves.max(1), self.may_checkpoint());
         self.dirty |= self.hashes.slice(leaves * HASHED_KEYS_PER_LEAF);
         let Applier { store, index_log, batch, .. } = &mut self.applier;
         if self.compactor.has_work() {
+            if self.compactor.synced.compact_revision > store.complete_from {
+                self.earlier.add(store, self.limits.earlier_bytes);
+                self.dirty = true;
+            }
             let (removed, horizon) = self.compactor.slice(store, leaves);
             index_log.note_removed(removed);
             self.dirty |= removed > 0;

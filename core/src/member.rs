@@ -50,7 +50,7 @@ pub(crate) mod v2_expiry;
 
 pub use agreement::{AgreementLimits, DigestEvent};
 pub use auto_compaction::Retention;
-pub use disk::{DISK_INTERVAL, DiskSpace, FileSystem};
+pub use disk::{DISK_INTERVAL, DiskSpace, FileSystem, index_quota_bytes};
 pub use io::{
     LogEffect, LogInput, MemberEvent, PendingReply, SpaceAlarms, StateEffect, StateInput, StoreDone,
     StoreWork, ToLogHalf, ToStateHalf, WalDone, WalWork,
@@ -81,6 +81,8 @@ pub struct MemberSettings {
     /// Size of the state store above which commands that grow it are rejected. `None`: only the disk
     /// limits the size.
     pub quota_bytes: Option<u64>,
+    /// The memory for [`crate::machine::StateSize::memory_bytes`], with its reserve.
+    pub index_bytes: u64,
     /// Maximum time for a request; a later deadline is cut to it.
     pub request_timeout: Duration,
     /// How long a leader whose disk failed may take to transfer leadership before its process ends.
@@ -120,6 +122,7 @@ impl Default for MemberSettings {
     fn default() -> Self {
         Self {
             quota_bytes: None,
+            index_bytes: u64::MAX,
             request_timeout: Duration::from_secs(7),
             disk_failure_grace: Duration::from_millis(20),
             retention: Retention::default(),

@@ -34,20 +34,23 @@ mod display;
 mod hub;
 mod interval;
 mod schedule;
+pub(crate) mod slice;
 mod stream;
+mod unread;
 mod watcher_group;
 
 pub use hub::WatchHub;
+pub use unread::UnreadEvents;
 
 use crate::command::RequestError;
 use crate::command::limit::Limit;
 use crate::kv::auth::{Auth, AuthError, Caller, NO_AUTH};
-use crate::kv::mvcc::{EncodedKeyValue, Event, EventKind};
-use crate::machine::{PreviousValue, View};
+use crate::kv::mvcc::{Claim, EncodedKeyValue, Event, EventKind};
+use crate::machine::View;
 use crate::storage::StateReader;
-use crate::types::{KeyRange, Revision, StreamId, WatchId};
-use alloc::{sync::Arc, vec::Vec};
-use core::time::Duration;
+use crate::types::{KeyRange, Revision, RevisionId, StreamId, WatchId};
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use core::{ops::ControlFlow, time::Duration};
 
 /// Bounds on the memory and the work of one hub.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +82,9 @@ pub struct HubLimits {
     /// Bytes of key-values that one step or flush reads from history for all watches. Previous key-values are
     /// counted separately. It reads more only to complete a revision.
     pub slice_bytes: usize,
+    /// A revision whose events or previous key-values take more memory stays [`UnreadEvents`]. Once half of
+    /// `hub_bytes` is used, so does one that is larger than a stream's share.
+    pub large_bytes: usize,
     /// Pairs of an event and a watched range with its key, after which a slice ends with the current revision.
     /// Each pair takes memory, and many different ranges may overlap.
     pub slice_matches: usize,
@@ -102,6 +108,7 @@ impl Default for HubLimits {
             unmerged_events: 256,
             slice_events: 1_000,
             slice_bytes: 4 << 20,
+            large_bytes: 4 << 20,
             slice_matches: 100_000,
             fragment_bytes: 2 << 20,
             progress_interval: Duration::from_secs(600),
@@ -129,6 +136,9 @@ pub struct WatchRequest {
     pub lacks_memory: bool,
 }
 
+/// Receives the changes of [`History::scan`].
+pub type Visit<'a> = dyn FnMut(Event) -> ControlFlow<()> + 'a;
+
 /// A state of the store with its history, from which a hub reads. Usually a [`View`]; tests use a plain log.
 pub trait History {
     /// As [`View::revision`].
@@ -139,16 +149,27 @@ pub trait History {
     fn imported_through(&self) -> Revision {
         Revision(0)
     }
-    /// As [`View::events`].
+    /// Visits the changes from `start` on in order, until `visit` breaks. Compacted revisions may be missing.
     ///
     /// # Errors
-    /// The history cannot be read. The hub tries again later.
-    fn events(&self, after: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, RequestError>;
+    /// The history cannot be read, or lacks the rest of a revision. The hub tries again later.
+    fn scan(&self, start: RevisionId, visit: &mut Visit<'_>) -> Result<(), RequestError>;
     /// As [`View::before`].
     ///
     /// # Errors
-    /// As [`Self::events`].
-    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<PreviousValue>>, RequestError>;
+    /// As [`Self::scan`].
+    fn before(
+        &self,
+        events: &[&Event],
+        bytes: usize,
+        large_bytes: usize,
+    ) -> Result<Vec<Option<EncodedKeyValue>>, RequestError>;
+    /// The length of the key-value that [`Self::before`] returns for an event.
+    fn previous_bytes(&self, event: &Event) -> Option<u32>;
+    /// A claim on this state.
+    fn claim(&self) -> Claim {
+        Claim::default()
+    }
     /// As [`View::auth`].
     fn auth(&self) -> &Auth {
         &NO_AUTH
@@ -165,11 +186,24 @@ impl<R: StateReader> History for View<R> {
     fn imported_through(&self) -> Revision {
         Self::imported_through(self)
     }
-    fn events(&self, after: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, RequestError> {
-        Self::events(self, after, limit, bytes)
+    fn scan(&self, start: RevisionId, visit: &mut Visit<'_>) -> Result<(), RequestError> {
+        self.check_not_diverged()?;
+        let is_complete = self.store.events(start, visit).map_err(|_| RequestError::StorageFailed)?;
+        if is_complete { Ok(()) } else { Err(RequestError::Compacted) }
     }
-    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<PreviousValue>>, RequestError> {
-        Self::before(self, events, bytes)
+    fn before(
+        &self,
+        events: &[&Event],
+        bytes: usize,
+        large_bytes: usize,
+    ) -> Result<Vec<Option<EncodedKeyValue>>, RequestError> {
+        Self::before(self, events, bytes, large_bytes)
+    }
+    fn previous_bytes(&self, event: &Event) -> Option<u32> {
+        self.find_before(event).map(|(_, version)| version.length)
+    }
+    fn claim(&self) -> Claim {
+        self.store.claim.clone()
     }
     fn auth(&self) -> &Auth {
         Self::auth(self)
@@ -227,6 +261,8 @@ pub struct WatchResponse {
     pub fragment: bool,
     /// Shared between watches with the same events.
     pub events: Arc<[WatchEvent]>,
+    /// In place of `events`, see [`HubLimits::large_bytes`].
+    pub unread: Option<Box<UnreadEvents>>,
 }
 
 impl WatchResponse {
@@ -235,7 +271,8 @@ impl WatchResponse {
     #[must_use]
     pub fn bytes(&self) -> usize {
         const FLAT: usize = 64;
-        FLAT + self.events.iter().map(WatchEvent::bytes).sum::<usize>()
+        let unread_bytes = self.unread.as_ref().map_or(0, |unread| unread.counted_bytes());
+        FLAT + self.events.iter().map(WatchEvent::bytes).sum::<usize>() + unread_bytes
     }
 }
 
@@ -288,15 +325,23 @@ pub struct WatchEvent {
     pub kind: EventKind,
     pub kv: EncodedKeyValue,
     pub prev_kv: Option<EncodedKeyValue>,
-    /// Above 0: the size of a previous key-value that the host reads, see [`PreviousValue::Unread`].
-    pub unread_bytes: u32,
 }
 
 impl WatchEvent {
     /// Bytes that an event counts against budgets: its key-values and a flat charge for tags and lengths.
     #[must_use]
     pub fn bytes(&self) -> usize {
+        Self::counted_bytes((self.kv.0.len(), self.prev_kv.as_ref().map(|kv| kv.0.len())))
+    }
+
+    /// The size of etcd's `mvccpb.Event` as a protobuf field with a tag of one byte.
+    #[must_use]
+    pub fn encoded_bytes(&self) -> u64 {
+        unread::encoded_bytes(self.kind, (self.kv.0.len(), self.prev_kv.as_ref().map(|kv| kv.0.len())))
+    }
+
+    fn counted_bytes((kv_bytes, previous_bytes): (usize, Option<usize>)) -> usize {
         const FLAT: usize = 16;
-        FLAT + self.kv.0.len() + self.prev_kv.as_ref().map_or(0, |kv| kv.0.len()) + self.unread_bytes as usize
+        FLAT + kv_bytes + previous_bytes.unwrap_or(0)
     }
 }

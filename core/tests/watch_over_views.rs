@@ -303,7 +303,6 @@ impl World {
                     .before
                     .clone()
                     .filter(|_| watch.request.prev_kv && change.revision > compacted),
-                unread_bytes: 0,
             });
             assert_eq!(response.events[..], events.collect::<Vec<_>>()[..]);
             assert!(

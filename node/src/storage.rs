@@ -1,6 +1,7 @@
 //! Files of the data directory: the write-ahead log (WAL), the state store, and their encryption.
 
 pub(crate) mod aside;
+mod budget;
 pub mod data_dir;
 pub mod durable;
 pub mod encryption;

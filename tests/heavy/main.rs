@@ -5,6 +5,7 @@ mod check_perf;
 mod examples;
 mod kubernetes;
 mod rust_client;
+mod shapes;
 mod switch;
 
 // These claims run on etcd here. A failure is a false claim.

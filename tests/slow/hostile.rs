@@ -7,5 +7,6 @@ mod exhaustion;
 mod extremes;
 mod flags;
 mod impostors;
+mod index_memory;
 mod large_data;
 mod members;

@@ -37,6 +37,14 @@ impl Namespace {
         )
     }
 
+    /// As [`Self::small_disk`], with ext4 in an image next to `folder`. Its files do not count as memory.
+    pub fn real_disk(folder: &Path, mebibytes: u64) -> Result<Self> {
+        std::fs::create_dir(folder)?;
+        let folder = folder.display();
+        let format = format!("/sbin/mkfs.ext4 -q -m 0 '{folder}.img' {mebibytes}m >/dev/null");
+        Self::create("mount", &format!("{format} && mount -o loop '{folder}.img' '{folder}'"))
+    }
+
     /// Changes the size of a [`Self::small_disk`] while programs use it.
     pub fn resize(&self, folder: &Path, mebibytes: u64) -> Result<()> {
         self.run(&["mount", "-o", &format!("remount,size={mebibytes}m"), &folder.display().to_string()])

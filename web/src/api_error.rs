@@ -346,6 +346,10 @@ fn of_request(error: &RequestError) -> ErrorReply {
         RequestError::Stopped | RequestError::StorageFailed => {
             reply(Unavailable, "etcdserver: server stopped")
         }
+        RequestError::ReadTooSlowly => reply(
+            Unavailable,
+            "etcdserver: the response was read too slowly, and its revision has been compacted; ask again",
+        ),
         RequestError::Diverged => reply(
             Unavailable,
             "etcdserver: this member's state differs from the others' and is being replaced",
@@ -427,7 +431,8 @@ mod tests {
             RequestError::Stopped => RequestError::timed_out(),
             RequestError::TimedOut { .. } => RequestError::outcome_unknown(true),
             RequestError::OutcomeUnknown { .. } => RequestError::StorageFailed,
-            RequestError::StorageFailed => RequestError::Diverged,
+            RequestError::StorageFailed => RequestError::ReadTooSlowly,
+            RequestError::ReadTooSlowly => RequestError::Diverged,
             RequestError::Diverged => RequestError::Auth(AuthError::RootUserMissing),
             RequestError::Auth(error) => RequestError::Auth(match error {
                 AuthError::RootUserMissing => AuthError::RootRoleMissing,

@@ -207,4 +207,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
         revision: Revision,
         context: Context,
     ) -> impl Future<Output = Result<(), RequestError>> + Send;
+
+    /// Waits until no file of the local state store has a value of a revision that is compacted now.
+    fn defragment(&self, context: Context) -> impl Future<Output = Result<(), RequestError>> + Send;
 }

@@ -12,6 +12,7 @@ mod api;
 pub mod api_error;
 mod auth;
 pub mod backend;
+mod encode;
 mod limit_constants;
 mod limits;
 mod observe;

@@ -2,7 +2,6 @@
 
 pub(crate) mod client;
 pub(crate) mod connection;
-pub(crate) mod pace;
 pub(crate) mod permit;
 pub(crate) mod pool;
 pub(crate) mod rejections;
@@ -15,7 +14,6 @@ use crate::options::{Options, SNAPSHOTS_MAX, STREAM_BYTES};
 use crate::runtime;
 use client::Clients;
 use futures::future::BoxFuture;
-use pace::Pace;
 use pool::{Account, POOLS, Pool, Waiters};
 use rejections::Rejections;
 use search_turn::SearchTurn;
@@ -45,7 +43,8 @@ pub(crate) struct Limits {
     pub search_turn: Mutex<SearchTurn>,
     accounts: [Account; POOLS],
     waiters: [Waiters; POOLS],
-    pace: Pace,
+    /// The part of `accounts` that strangers hold together.
+    strangers: [Account; POOLS],
     processors: usize,
     snapshots: Arc<Semaphore>,
 }
@@ -59,7 +58,7 @@ impl Limits {
             search_turn: Mutex::default(),
             accounts: Default::default(),
             waiters: Default::default(),
-            pace: Pace::new(),
+            strangers: Default::default(),
             processors: runtime::processors(),
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
         }

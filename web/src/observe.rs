@@ -6,5 +6,4 @@ pub(crate) mod events;
 pub(crate) mod load;
 pub(crate) mod metrics;
 pub(crate) mod observations;
-pub(crate) mod record;
 pub(crate) mod spans;

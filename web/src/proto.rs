@@ -1,6 +1,5 @@
 //! Protobuf messages with their JSON form and clients, generated from `proto/`.
 
-pub mod encoded;
 pub mod json;
 
 macro_rules! package {

@@ -10,20 +10,15 @@ use crate::{
     limits::{
         UNCOUNTED_BYTES,
         connection::Connection,
-        pace::Turn,
         permit::{ResponsePermit, WithPermit},
         pool::{Pool, Reservation},
     },
     observe::{
         audit::Audit,
-        call_record::CallRecord,
+        call_record::{CallRecord, Step},
         events::WRONG_TOKEN,
-        load::{
-            Counting, Sender,
-            keys::{Keys, Outcome},
-        },
+        load::keys::{Keys, Outcome},
         metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
-        record::Record,
     },
     proto::etcdserverpb::{ResponseHeader, TxnRequest},
     runtime::{now, sleep, timeout_at},
@@ -37,7 +32,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use quorate_core::{
     command::{Command, Proposable, Reply, RequestError, growth_bytes, validate},
-    kv::auth::Caller,
+    kv::auth::{Auth, Caller},
     machine::View,
     types::{Revision, timeline::Timeline},
 };
@@ -87,17 +82,17 @@ const REJECTION_PAUSE: Duration = Duration::from_millis(10);
 /// The work of one turn.
 pub(crate) const SLICE_BYTES: u64 = 512 << 10;
 /// A read with more slices is bulk work.
-pub(crate) const UNPACED_SLICES: u64 = 16;
+pub(crate) const USUAL_SLICES_MAX: u64 = 16;
 /// A larger write is bulk work.
 pub(crate) const LARGE_WRITE_BYTES: usize = 128 << 10;
 /// Writes that are proposed at once. The leader accepts a few more.
 pub(crate) const PROPOSALS_MAX: usize = 4_096;
 
-/// The slices of a read that are bulk work. `reply_bytes` is 0 if the size of the reply is unknown.
-pub(crate) const fn paced_slices(reply_bytes: u64) -> std::ops::Range<u64> {
-    let first = if reply_bytes > UNPACED_SLICES * SLICE_BYTES { 0 } else { UNPACED_SLICES };
-    first..u64::MAX
+/// The number of a read's first slice that is bulk work. `reply_bytes` is 0 if the size of the reply is unknown.
+pub(crate) const fn first_bulk_slice(reply_bytes: u64) -> u64 {
+    if reply_bytes > USUAL_SLICES_MAX * SLICE_BYTES { 0 } else { USUAL_SLICES_MAX }
 }
+
 /// Peak memory of a response that is built as a whole, as a multiple of its data.
 const COPIES: u64 = 4;
 /// A response that needs more memory counts as a result that cannot be sliced.
@@ -106,12 +101,6 @@ pub(crate) const WHOLE_RESPONSE_BYTES: usize = 2 << 20;
 const SLOW_READ: Duration = Duration::from_millis(500);
 /// The time of a write without a deadline: etcd's default timeout.
 const WRITE_TIME: Duration = Duration::from_secs(7);
-/// The time of a gRPC read without a deadline.
-const READ_TIME: Duration = Duration::from_secs(60);
-/// The time of a call without a deadline, and the thirds of its time during which a call is paced.
-const READ_PACING: (Duration, u32) = (READ_TIME, 1);
-/// The pauses of writes shrink as their time runs out, so they are paced twice as long as reads.
-const WRITE_PACING: (Duration, u32) = (WRITE_TIME, 2);
 
 impl Call {
     /// `metadata` returns a value by its lower-case name. `timeout` is the one that the client has set.
@@ -166,14 +155,6 @@ impl Call {
         }
     }
 
-    /// `default`: the time of a gRPC call without a deadline.
-    fn paced_until(&self, (default, thirds): (Duration, u32)) -> tokio::time::Instant {
-        // An HTTP client does not send its timeout, which may be short.
-        let default = if matches!(self.context.source, Source::Gateway) { WRITE_TIME } else { default };
-        let time = self.context.deadline.map_or(default, |deadline| deadline - self.begun);
-        (self.begun + time / 3 * thirds).into()
-    }
-
     /// Ends `work` at the deadline of the call.
     pub(crate) fn within_deadline<T, F: Future<Output = Result<T, ApiError>>>(
         deadline: Option<Instant>,
@@ -200,11 +181,11 @@ impl Call {
     pub(crate) async fn in_turns<T: Send + 'static>(
         &self,
         server: &ServerContext,
-        paced_slices: std::ops::Range<u64>,
+        first_bulk: u64,
         work: BoxFuture<'static, T>,
     ) -> Result<T, ApiError> {
-        let pacing = (paced_slices, self.paced_until(READ_PACING));
-        self.unless_left(Arc::clone(server.limits()).in_turns(self.connection.clone(), pacing, work)).await
+        self.unless_left(Arc::clone(server.limits()).in_turns(self.connection.clone(), first_bulk, work))
+            .await
     }
 
     /// Waits until the client closes its connection. HTTP/1.1 has no other sign that a client no longer
@@ -228,11 +209,38 @@ impl<B: Backend> Service<B> {
     /// Adds the caller to a call, and to its record.
     pub(crate) fn authenticated(&self, mut call: Call) -> Call {
         call.context.caller = self.caller(&call);
-        if let (Caller::User(user), Some(connection)) = (call.context.caller, &call.connection) {
-            connection.serve(user);
+        match (call.context.caller, &call.connection) {
+            (Caller::User(user), Some(connection)) => connection.serve(user),
+            // gRPC has identified the connection already.
+            (_, Some(connection)) if call.context.source == Source::Gateway && !connection.has_user() => {
+                connection.set_stranger(self.backend.current().auth().is_enabled());
+            }
+            _ => {}
         }
         call.record.set_user(|| self.user_name(call.context.caller));
         call
+    }
+
+    /// Decides whose share a gRPC connection without a user takes, before its call is admitted.
+    pub(crate) fn identify(&self, connection: &Connection, token: impl FnOnce() -> Option<Bytes>) {
+        let view = self.backend.current();
+        let auth = view.auth();
+        match auth.is_enabled().then(|| self.caller_with(auth, token().as_ref(), connection.user())) {
+            Some(Caller::User(user)) => connection.serve(user),
+            caller => connection.set_stranger(caller.is_some()),
+        }
+    }
+
+    fn caller_with(&self, auth: &Auth, token: Option<&Bytes>, certificate_user: Option<&str>) -> Caller {
+        match (token, certificate_user) {
+            // Credentials are ignored while authentication is disabled.
+            _ if !auth.is_enabled() => Caller::Anonymous,
+            (Some(token), _) => {
+                self.server.tokens().caller(auth, token, |member| self.backend.time_of(member))
+            }
+            (None, Some(name)) => auth.caller(name, auth.revision()),
+            (None, None) => Caller::Anonymous,
+        }
     }
 
     fn user_name(&self, caller: Caller) -> Option<String> {
@@ -248,21 +256,12 @@ impl<B: Backend> Service<B> {
         if call.token.is_none() && certificate_user.is_none() {
             return Caller::Anonymous;
         }
-        let view = self.backend.current();
-        let auth = view.auth();
-        match (&call.token, certificate_user) {
-            // Credentials are ignored while authentication is disabled.
-            _ if !auth.is_enabled() => Caller::Anonymous,
-            (Some(token), _) => {
-                let caller = self.server.tokens().caller(auth, token, |member| self.backend.time_of(member));
-                if caller == Caller::InvalidToken {
-                    self.server.events().failed_login(call.address(), None, WRONG_TOKEN);
-                }
-                caller
-            }
-            (None, Some(name)) if call.context.source == Source::Grpc => auth.caller(name, auth.revision()),
-            (None, _) => Caller::Anonymous,
+        let certificate_user = certificate_user.filter(|_| call.context.source == Source::Grpc);
+        let caller = self.caller_with(self.backend.current().auth(), call.token.as_ref(), certificate_user);
+        if caller == Caller::InvalidToken && call.token.is_some() {
+            self.server.events().failed_login(call.address(), None, WRONG_TOKEN);
         }
+        caller
     }
 
     /// Rejects callers other than root if authentication is enabled.
@@ -317,7 +316,7 @@ impl<B: Backend> Service<B> {
         let decoded = self.server.limits().claim(Pool::Txns, call.connection.as_ref());
         call.decoded =
             Some(Arc::new(call.unless_left(decoded.wait_for(bytes + fields * FIELD_BYTES)).await?));
-        call.in_turns(&self.server, 0..1, serve(call.clone())).await?
+        call.in_turns(&self.server, 0, serve(call.clone())).await?
     }
 
     /// Waits for memory for a response with `bytes` of data, which is built as a whole.
@@ -357,56 +356,51 @@ impl<B: Backend> Service<B> {
 
     async fn replicate(&self, command: Command, bytes: usize, call: &Call) -> Result<Reply, RequestError> {
         let limits = self.server.limits();
-        let mut record = self.record(RequestKind::of(&command), KeyPrefix::of_command(&command), call);
-        let mut counting = self.count(Keys::of_command(&command), call);
+        let step = self.step(RequestKind::of(&command), KeyPrefix::of_command(&command), call);
+        let mut step = step.with_keys(Keys::of_command(&command));
         // The backend rejects a forbidden write at once, so that needs no work and no place.
         let is_allowed = || self.backend.current().check_may(call.context.caller, &command).is_ok();
-        let kept_bytes = if command.keeps_values() && is_allowed() {
-            self.backend.current().check_sizes(&command).unwrap_or(0)
-        } else {
-            0
-        };
+        let sizes =
+            (command.reads_values() && is_allowed()).then(|| self.backend.current().check_sizes(&command));
+        let [kept_bytes, compared_bytes] = sizes.and_then(Result::ok).unwrap_or_default();
         let written = bytes.max(usize::try_from(growth_bytes(&command) + kept_bytes).unwrap_or(usize::MAX));
         let mut pending = limits.claim(Pool::Proposals, call.connection.as_ref());
         let counted = written.max(limits.options.proposal_bytes / PROPOSALS_MAX);
-        let is_large = written > LARGE_WRITE_BYTES;
-        let must_wait = (is_large || !pending.try_resize(counted)) && is_allowed();
+        // Small writes wait as long for the values that all members read as for those that they write.
+        let large_bytes =
+            Some(written.max(compared_bytes as usize)).filter(|bytes| *bytes > LARGE_WRITE_BYTES);
+        let must_wait = (large_bytes.is_some() || !pending.try_resize(counted)) && is_allowed();
         let _place = match must_wait {
-            true => match Box::pin(self.wait_to_propose(is_large, pending, counted, call)).await {
+            true => match Box::pin(self.wait_to_propose(large_bytes, pending, counted, call)).await {
                 Ok(place) => place,
                 // The client has abandoned the write.
                 Err(error) if call.connection.as_ref().is_some_and(Connection::is_disconnected) => {
                     return Err(error);
                 }
-                Err(error) => return record.end(Err(error)),
+                Err(error) => return step.end(Err(error), Outcome::of_reply),
             },
             false => (None, pending),
         };
         let (context, mut timeline) = (Context { request_bytes: bytes, ..call.context }, Timeline::default());
-        let begun = now();
         let result = self.backend.propose(command, context, &mut timeline).await;
-        if !is_large && result.is_ok() {
-            limits.observe_small(true, now().duration_since(begun));
-        }
-        record.timeline = Some(timeline);
-        counting.end(result.as_ref().map_or(Outcome::Failed, Outcome::of_reply));
-        record.revision = result.as_ref().ok().and_then(Reply::revision);
-        record.end(result)
+        step.timeline = Some(timeline);
+        step.revision = result.as_ref().ok().and_then(Reply::revision);
+        step.end(result, Outcome::of_reply)
     }
 
     /// Without a leader, the line hardly moves. Then a write times out as in etcd, and is never proposed.
     #[expect(clippy::disallowed_methods, reason = "the member never receives a write that times out here")]
     async fn wait_to_propose(
         &self,
-        is_large: bool,
+        large_bytes: Option<usize>,
         pending: Reservation,
         bytes: usize,
         call: &Call,
-    ) -> Result<(Option<Turn>, Reservation), RequestError> {
-        let (limits, until) = (self.server.limits(), call.paced_until(WRITE_PACING));
+    ) -> Result<(Option<Reservation>, Reservation), RequestError> {
+        let large = self.server.limits().claim(Pool::LargeWrites, call.connection.as_ref());
         let mut place = std::pin::pin!(async {
-            let turn = limits.turn((Pool::LargeWrites, bytes), call.connection.as_ref(), until);
-            (if is_large { Some(turn.await) } else { None }, pending.wait_for(bytes).await)
+            let large = large.wait_for(large_bytes.unwrap_or(0)).await;
+            (Some(large), pending.wait_for(bytes).await)
         });
         let mut check_at = call.begun + WRITE_TIME;
         loop {
@@ -418,14 +412,14 @@ impl<B: Backend> Service<B> {
         }
     }
 
-    /// Begins the record of a request that is timed.
-    pub(crate) fn record<'a>(&'a self, kind: RequestKind, key: KeyPrefix, call: &'a Call) -> Record<'a> {
-        Record::begin(&self.server, call, Some((kind, key)))
+    /// Begins a read or write that is timed.
+    pub(crate) fn step<'a>(&'a self, kind: RequestKind, key: KeyPrefix, call: &'a Call) -> Step<'a> {
+        Step::begin(&self.server, call, Some((kind, key)))
     }
 
-    /// Begins to count a request for the busiest prefixes and clients.
-    pub(crate) fn count(&self, keys: Keys, call: &Call) -> Counting<'_> {
-        self.server.load().begin(Sender::new(call.context.caller, call.address()), keys)
+    /// Adds the beginning or an event of a watch to the load. Neither is timed.
+    pub(crate) fn count(&self, keys: Keys, outcome: Outcome<'_>, call: &Call) {
+        Step::begin(&self.server, call, None).with_keys(keys).count(outcome);
     }
 
     /// Returns a state to read from.
@@ -434,24 +428,24 @@ impl<B: Backend> Service<B> {
         consistency: Consistency,
         call: &Call,
     ) -> Result<Arc<View<B::Reader>>, ApiError> {
-        self.recorded_view(consistency, &mut Record::begin(&self.server, call, None)).await
+        self.recorded_view(consistency, &mut Step::begin(&self.server, call, None)).await
     }
 
-    /// As [`Self::view`]. `record` receives the timeline and the revision.
+    /// As [`Self::view`]. `step` receives the timeline and the revision.
     pub(crate) async fn recorded_view(
         &self,
         consistency: Consistency,
-        record: &mut Record<'_>,
+        step: &mut Step<'_>,
     ) -> Result<Arc<View<B::Reader>>, ApiError> {
-        let (call, mut timeline) = (record.call, Timeline::default());
+        let (call, mut timeline) = (step.call, Timeline::default());
         let view = self.backend.view(consistency, call.context, &mut timeline).await;
-        record.revision = view.as_ref().ok().map(|view| view.revision());
+        step.revision = view.as_ref().ok().map(|view| view.revision());
         if consistency == Consistency::Linearizable {
-            record.timeline = Some(timeline);
+            step.timeline = Some(timeline);
             let counters = &self.server.metrics().counters;
             match &view {
                 Ok(_) => {
-                    counters.reads_slow.inc_by((now().duration_since(record.begun) > SLOW_READ).into());
+                    counters.reads_slow.inc_by((now().duration_since(step.begun) > SLOW_READ).into());
                 }
                 Err(RequestError::TimedOut { .. } | RequestError::NoLeader | RequestError::LeaderChanged) => {
                     counters.reads_failed.inc();
@@ -476,7 +470,7 @@ impl<B: Backend> Service<B> {
         if bytes <= INLINE_BYTES {
             return Ok(read(&view)?);
         }
-        Ok(call.in_turns(&self.server, 0..0, Box::pin(async move { read(&view) })).await??)
+        Ok(call.in_turns(&self.server, u64::MAX, Box::pin(async move { read(&view) })).await??)
     }
 
     /// As [`Self::read`], for a response with `bytes` of data. The work owns the memory, because it may outlive
@@ -520,15 +514,6 @@ mod tests {
         };
         assert!(call(b"true").context.require_leader);
         assert!(!call(b"1").context.require_leader);
-    }
-
-    #[test]
-    fn http_reads_without_a_deadline_are_paced_briefly() {
-        let paced_s = |source| {
-            let call = Call::anonymous(source, None);
-            (call.paced_until(READ_PACING).into_std() - call.begun).as_secs()
-        };
-        assert_eq!([Source::Gateway, Source::Grpc].map(paced_s), [2, 20]);
     }
 
     #[test]

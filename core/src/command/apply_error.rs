@@ -1,18 +1,19 @@
 //! Errors of applied commands.
 
-use super::RequestError;
+use super::{RequestError, SizeLimit};
 use crate::kv::auth::AuthError;
 
 /// Errors that apply may return. Each follows from state and command alone, so it is equal on every member. A
 /// failed read from disk is not an error of this kind, because it is local: the other members may have
 /// applied the command successfully.
-/// Each variant becomes the [`RequestError`] of the same name.
+/// Each variant becomes the [`RequestError`] of the same name, if there is one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::From)]
 #[expect(missing_docs, reason = "the description of the type explains its variants")]
 pub enum ApplyError {
     EmptyKey,
     KeyNotFound,
     TooManyKeys,
+    KeepsTooMuch,
     Compacted,
     FutureRevision,
     LeaseNotFound,
@@ -30,6 +31,7 @@ impl From<ApplyError> for RequestError {
             ApplyError::EmptyKey => Self::EmptyKey,
             ApplyError::KeyNotFound => Self::KeyNotFound,
             ApplyError::TooManyKeys => Self::TooManyKeys,
+            ApplyError::KeepsTooMuch => Self::TooLarge(&SizeLimit::KEPT_VALUES),
             ApplyError::Compacted => Self::Compacted,
             ApplyError::FutureRevision => Self::FutureRevision,
             ApplyError::LeaseNotFound => Self::LeaseNotFound,

@@ -42,7 +42,6 @@ limits! {
     OpenCalls => "open-calls",
     // Reads and responses.
     LongWork => "long-work",
-    Pacing => "pacing",
     ResultMemory => "result-memory",
     ResponseMemory => "response-memory",
     ResponseTimeout => "stalled-response",

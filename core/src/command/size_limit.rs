@@ -1,7 +1,7 @@
 //! Bounds on what a request within `--max-request-bytes` may cause. They are checked before it is proposed,
 //! because every member must apply an entry that is in the log, again at each start.
 
-use super::{Command, Op, RequestError, Txn};
+use super::{Command, CompareTarget, Op, RequestError, Txn};
 
 /// A bound with the texts for its error.
 #[derive(PartialEq, Eq, Debug)]
@@ -47,14 +47,15 @@ impl SizeLimit {
 }
 
 impl Command {
-    /// Whether a valid command has a put with `ignore_value`.
+    /// Whether a valid command has a put with `ignore_value`, or compares values.
     #[must_use]
-    pub fn keeps_values(&self) -> bool {
+    pub fn reads_values(&self) -> bool {
         fn in_txn(txn: &Txn) -> bool {
-            let keeps = |op: &Op| {
+            let reads = |op: &Op| {
                 matches!(op, Op::Put(put) if put.ignore_value) || matches!(op, Op::Txn(txn) if in_txn(txn))
             };
-            txn.success.iter().chain(&txn.failure).any(keeps)
+            txn.compare.iter().any(|compare| matches!(compare.target, CompareTarget::Value(_)))
+                || txn.success.iter().chain(&txn.failure).any(reads)
         }
         matches!(self, Self::Put(put) if put.ignore_value) || matches!(self, Self::Txn(txn) if in_txn(txn))
     }

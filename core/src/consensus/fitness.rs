@@ -25,7 +25,7 @@ impl Fitness {
     }
 }
 
-/// The room on the disks of a member, least first.
+/// The room on the disks and in the memory of a member, least first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub enum Room {
     /// The member accepts no more entries.
@@ -43,7 +43,7 @@ pub enum Room {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
 #[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum Trouble {
-    #[display("its disk is nearly full")]
+    #[display("it is short of disk space or memory")]
     LowDisk,
     #[display("it does not apply committed entries")]
     ApplyStalls,
@@ -51,9 +51,12 @@ pub enum Trouble {
     CommitStalls,
 }
 
-/// A lack of disk space, for operators.
+/// A lack of disk space, or of memory for the index, for operators.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DiskShortage {
+    /// Whether memory is short. The numbers then describe the part of it that the budget leaves to the index.
+    #[serde(default)]
+    pub is_memory: bool,
     /// The most severe consequence.
     pub kind: ShortageKind,
     /// The free space of the fuller file system.

@@ -169,6 +169,8 @@ pub enum ToStateHalf {
     HoldRows(bool),
     /// Whether the disk of this member has reached its reserve.
     SaveSpace(bool),
+    /// Whether this member has any shortage, so that it gives up old states soon.
+    Short(bool),
     /// Delete the rows of an interrupted snapshot, because the next one needs their space.
     DropUnfinished,
     /// Another member's digest of its state.

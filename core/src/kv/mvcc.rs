@@ -41,6 +41,7 @@
 
 mod cleaning;
 pub(crate) mod cost;
+pub(crate) mod deletion;
 pub(crate) mod hash;
 pub(crate) mod hash_kv;
 pub(crate) mod index;
@@ -64,7 +65,7 @@ pub use cleaning::{Cleaning, CleaningLimits, Part, Rewrite};
 pub use hash::RunningHash;
 pub use meter::{Meter, at_once};
 pub use row::{EncodedKeyValue, KeyValue, KeyValueRef, StoredKeyValue};
-pub use unread::Unread;
+pub use unread::{Claim, Unread};
 
 use crate::types::{Revision, RevisionId};
 

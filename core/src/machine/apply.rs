@@ -5,6 +5,7 @@
 //! two have different types. A reply is a [`Reply`] or an [`ApplyError`]. A failure, such as an error while
 //! reading the state store, is never converted to either of them.
 
+use super::earlier::Earlier;
 use super::view::{View, members, v2_fresh_index};
 use super::{ApplyObserver, ImportCheck, MachineLimits, tables};
 use crate::cluster::feature_level::{FeatureLevel, FeatureLevels, LevelAnnouncement};
@@ -17,6 +18,7 @@ use crate::kv::auth::{self, Auth, AuthChange};
 use crate::kv::lease::LeaseChange;
 use crate::kv::mvcc::KvHash;
 use crate::kv::mvcc::cost::{self, Older};
+use crate::kv::mvcc::deletion::Deletion;
 use crate::kv::mvcc::hash::RunningHash;
 use crate::kv::mvcc::hash_kv::HashWalk;
 use crate::kv::mvcc::index_log::IndexLog;
@@ -63,6 +65,7 @@ pub(super) struct Applier<R: StateReader> {
     pub marks: Vec<(LogIndex, u128)>,
     digest_entries: u64,
     reply_bytes: u64,
+    tombstone_bytes: usize,
     /// The newest feature level that this release supports.
     supported_level: FeatureLevel,
     levels: FeatureLevels,
@@ -115,6 +118,7 @@ impl<R: StateReader> Applier<R> {
             marks: Vec::new(),
             digest_entries: limits.digest_entries,
             reply_bytes: limits.reply_bytes,
+            tombstone_bytes: limits.tombstone_bytes,
             supported_level: limits.feature_level,
             levels: tables.levels,
             is_diverged: tables.is_diverged,
@@ -161,9 +165,10 @@ impl<R: StateReader> Applier<R> {
         }
     }
 
-    pub fn snapshot(&self, compaction_hashes: Arc<[KvHash]>) -> View<R> {
+    pub fn snapshot(&self, compaction_hashes: Arc<[KvHash]>, earlier: Earlier<R>) -> View<R> {
         View {
             store: self.store.clone(),
+            earlier,
             compaction_hashes,
             applied: self.applied,
             configuration: self.configuration.clone().unwrap_or_default(),
@@ -259,11 +264,11 @@ impl<R: StateReader> Applier<R> {
             Command::Put(put) => {
                 txn::check_put(&self.store, put)?;
                 let reply = self.write(needs_reply, |writer| writer.put(put))?;
-                Ok(OpReply::Put(reply).keep_readable(&self.store).into_reply())
+                Ok(OpReply::Put(reply).into_reply())
             }
             Command::DeleteRange(request) => {
                 let reply = self.write(needs_reply, |writer| writer.delete_range(request))?;
-                Ok(OpReply::DeleteRange(reply).keep_readable(&self.store).into_reply())
+                Ok(OpReply::DeleteRange(reply).into_reply())
             }
             Command::Txn(request) => self.apply_txn(command, request, needs_reply),
             Command::Compact(request) => Ok(self.compact(*request)?),
@@ -292,7 +297,7 @@ impl<R: StateReader> Applier<R> {
         let path = txn::path(&self.store, request)?;
         txn::check(&self.store, request, &path)?;
         let reply = self.write(needs_reply, |writer| writer.txn(request, &path))?;
-        Ok(OpReply::Txn(reply).keep_readable(&self.store).into_reply())
+        Ok(OpReply::Txn(reply).into_reply())
     }
 
     fn change_v2_guarded(
@@ -315,7 +320,14 @@ impl<R: StateReader> Applier<R> {
     ) -> Result<T, Stop> {
         let Self { store, digest, index_log, batch, row_keys, .. } = self;
         let recorder = Recorder { digest, index_log, batch, row_keys };
-        run(&mut TxnWriter::new(store, recorder, self.values, needs_reply.then_some(self.reply_bytes)))
+        let deletion = Deletion::new(self.tombstone_bytes);
+        run(&mut TxnWriter::new(
+            store,
+            recorder,
+            deletion,
+            self.values,
+            needs_reply.then_some(self.reply_bytes),
+        ))
     }
 
     /// Whether any member has raised an alarm of this kind.
@@ -371,7 +383,10 @@ impl<R: StateReader> Applier<R> {
         Ok(Reply::Compact { revision: self.store.revision })
     }
 
-    fn bump_revision(&mut self, BumpRevision { revisions }: BumpRevision) -> Result<Reply, ApplyError> {
+    pub(super) fn bump_revision(
+        &mut self,
+        BumpRevision { revisions }: BumpRevision,
+    ) -> Result<Reply, ApplyError> {
         let bumped = Revision(self.store.revision.0.saturating_add(revisions));
         (self.store.revision, self.store.imported_through) = (bumped, bumped);
         self.write_small(|_, batch| tables::IMPORTED.write(&bumped, batch));

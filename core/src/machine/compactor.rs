@@ -32,7 +32,7 @@ pub(super) struct Horizon {
 #[derive(Debug)]
 pub(super) struct Compactor {
     /// The horizon of the synced state.
-    synced: Horizon,
+    pub synced: Horizon,
     /// The batch whose sync was requested, and its horizon.
     syncing: Option<(BatchNumber, Horizon)>,
     /// Whether steps 3 and 4 are due.

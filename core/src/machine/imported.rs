@@ -61,7 +61,7 @@ impl ImportWriter {
     /// Adds a change. Changes must come in the order of their ids.
     pub fn add(&mut self, id: RevisionId, found: KeyValueRef<'_>, is_tombstone: bool) -> ImportedVersion {
         let (version, row) = if is_tombstone {
-            tombstone(id, found.key)
+            (tombstone(id, found.key), Row::delete(found.key, id.main))
         } else {
             // Version 0 would mark a tombstone in the index.
             let fields = KeyValueRef { modified: id.main, version: found.version.max(1), ..found };

@@ -1,4 +1,4 @@
-//! The sizes of a state that decide about disk space.
+//! The sizes of a state that decide about disk space and memory.
 
 /// See [`super::View::size`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -9,6 +9,11 @@ pub struct StateSize {
     pub deletion_bytes: u64,
     /// The disk space of a snapshot. `None` if there is no other member that could send one.
     pub snapshot_bytes: Option<u64>,
+    /// The memory of the index, the leases, the users and the v2 tree. No budget includes it. Parts of the
+    /// index with only deleted keys count less, see [`crate::member::index_quota_bytes`].
+    pub memory_bytes: u64,
+    /// Bytes that puts with `ignore_value` have written since the start. Their entries do not show these.
+    pub kept_bytes: u64,
 }
 
 impl StateSize {

@@ -3,8 +3,10 @@
 use super::tables::{self, Tables};
 use super::{Machine, MachineSettings};
 use crate::consensus::Snapshot;
+use crate::kv::mvcc::index::Index;
 use crate::storage::{Position, ReadFailed, StateReader, WriteBatch, rows};
 use crate::types::{Incarnation, LogId, RequestId, SnapshotId};
+use alloc::sync::Arc;
 
 /// The content of a state directory that a snapshot is being received into.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,6 +47,11 @@ impl<R: StateReader> Machine<R> {
     #[must_use]
     pub fn reader(&self) -> R {
         self.applier.store.reader.clone()
+    }
+
+    /// The index, which tells the garbage in [`Self::reader`] from the needed rows.
+    pub(crate) fn index(&self) -> Index {
+        self.applier.store.index.clone()
     }
 
     /// Describes the state in a store as a snapshot. `None` if the store is empty, as a new member's may be
@@ -92,13 +99,19 @@ impl<R: StateReader> Machine<R> {
 
     /// Takes over requests from the machine that this one replaces, if they were applied there but have no
     /// reply yet.
-    pub fn inherit(&mut self, before: Self) {
+    pub fn inherit(&mut self, mut before: Self) {
         assert!(
             before.applied() < self.applied() || (before.is_diverged() && before.applied() == self.applied()),
             "a state through {} cannot replace one through {}",
             self.applied(),
             before.applied()
         );
+        if !before.is_diverged() {
+            // Responses may still need versions that the new state has lost to a compaction.
+            self.earlier = core::mem::take(&mut before.earlier);
+            self.earlier.add(&mut before.applier.store, self.limits.earlier_bytes);
+            self.view = Arc::new(self.snapshot());
+        }
         self.applier.observer = before.applier.observer;
         self.replies = before.replies;
         self.save_space(before.saves_space);

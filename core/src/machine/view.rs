@@ -1,6 +1,7 @@
 //! An immutable view of the whole state, for readers.
 
 use super::ImportCheck;
+use super::earlier::Earlier;
 use super::size::StateSize;
 use crate::cluster::feature_level::FeatureLevels;
 use crate::cluster::lineage::Lineage;
@@ -21,6 +22,8 @@ use crate::storage::{ReadFailed, StateReader};
 use crate::types::entry::Configuration;
 use crate::types::{KeyRange, LeaseId, LogId, MemberId, Revision};
 use crate::v2::{self, Listing, NodePath, Space, WatchPoint};
+use crate::watch::slice::Slice;
+use crate::watch::{UnreadEvents, WatchEvent};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -36,6 +39,7 @@ use bytes::Bytes;
 #[derive(Clone, Debug)]
 pub struct View<R: StateReader> {
     pub(crate) store: Store<R>,
+    pub(super) earlier: Earlier<R>,
     pub(super) compaction_hashes: Arc<[KvHash]>,
     pub(super) applied: LogId,
     pub(super) configuration: Arc<Configuration>,
@@ -275,20 +279,35 @@ impl<R: StateReader> View<R> {
         self.store.size.plain_bytes + self.other_bytes()
     }
 
-    /// The sizes that decide about disk space. Takes constant time.
+    /// The sizes that decide about disk space and memory. Takes constant time.
     #[must_use]
     pub fn state_size(&self) -> StateSize {
         // A deleted key is in the revision table, in the index log, in the journal of each, and in a checkpoint.
         const COPIES: u64 = 5;
         const COPY_OVERHEAD_BYTES: u64 = 40;
+        // Only the first tombstones of a command have rows. Then a checkpoint follows, next to the last one.
+        const ROWS_BYTES_MAX: u64 = 8 << 20;
+        let in_pieces = ROWS_BYTES_MAX + 2 * self.store.index_bytes();
         let keys = self.store.size.key_bytes + self.store.index.sum().count * COPY_OVERHEAD_BYTES;
         let has_peers = self.configuration().peer_urls.len() > 1;
+        // No delete copies these leaves. If they counted in full, a delete of all keys could not end a shortage:
+        // its tombstones leave only with a compaction at a later revision, which needs a put.
+        let needless_reserve = self.store.index.marks().emptied_bytes / 5 * 3;
         StateSize {
             stored_bytes: self.size_bytes(),
             // Other rows get a tombstone each, and are then merged.
-            deletion_bytes: COPIES * keys + 2 * self.other_bytes(),
+            deletion_bytes: (COPIES * keys).min(in_pieces) + 2 * self.other_bytes(),
             snapshot_bytes: has_peers.then(|| self.snapshot_bytes()),
+            memory_bytes: self.store.index_bytes() - needless_reserve + 2 * self.other_bytes(),
+            kept_bytes: self.store.kept_bytes,
         }
+    }
+
+    /// The number and the bytes of the versions that a compaction at the newest revision would remove, roughly.
+    /// Takes constant time.
+    #[must_use]
+    pub fn history_size(&self) -> (u64, u64) {
+        (self.store.size.versions - self.key_count(), self.store.size.plain_bytes - self.live_bytes())
     }
 
     /// The approximate disk space of a copy of this state: its rows and its index.
@@ -415,7 +434,7 @@ impl<R: StateReader> View<R> {
             Op::Txn(request) => txn::read(&self.store, request, &mut meter).await.map(OpReply::Txn),
             Op::Put(_) | Op::DeleteRange(_) => return Err(RequestError::KeyNotFound),
         };
-        Ok(reply.map_err(request_error)?.keep_readable(&self.store))
+        reply.map_err(request_error)
     }
 
     /// As [`Self::read`], at once and with a complete reply.
@@ -449,34 +468,53 @@ impl<R: StateReader> View<R> {
     }
 
     /// Evaluates the [`OpReply::deferred`] ranges of a reply of this member, in the slices of `meter`. Each sees the
-    /// state at its place in its txn. A compaction does not make it fail.
+    /// state at its place in its txn.
     ///
     /// # Errors
-    /// The state is diverged or unreadable.
+    /// As [`Self::read_chunk`].
     pub async fn resume(&self, mut reply: OpReply, mut meter: Meter) -> Result<OpReply, RequestError> {
-        self.check_reply_readable()?;
-        resume(&self.store, &mut reply, &mut meter).await.map_err(unreadable)?;
+        for range in reply.deferred() {
+            let deferred = range.unread.take().expect("a deferred range is unread");
+            let store = self.state_with(deferred.revisions())?;
+            resume(store, &deferred, range, &mut meter).await.map_err(unreadable)?;
+        }
         Ok(reply)
     }
 
     /// The next key-values of a reply of this member: at least one, and none after the one that reaches `bytes`.
-    /// Call it on the newest view, while [`Unread::bytes`] is above 0. A compaction does not make it fail.
+    /// Call it on the newest view, while [`Unread::bytes`] is above 0.
     ///
     /// # Errors
-    /// The state is diverged or unreadable.
+    /// The state is diverged or unreadable, or [`RequestError::ReadTooSlowly`].
     pub async fn read_chunk(
         &self,
         unread: &mut Unread,
         bytes: u64,
         meter: &mut Meter,
     ) -> Result<Vec<EncodedKeyValue>, RequestError> {
-        self.check_reply_readable()?;
-        unread.read(&self.store, bytes, meter).await.map_err(unreadable)
+        unread.read(self.state_with(unread.revisions())?, bytes, meter).await.map_err(unreadable)
     }
 
-    /// The reply may belong to an applied write, and `Diverged` would tell the client that it had no effect.
-    fn check_reply_readable(&self) -> Result<(), RequestError> {
-        self.check_not_diverged().map_err(|_| RequestError::StorageFailed)
+    /// As [`Self::read_chunk`], for a response of a watch. The result may be empty.
+    ///
+    /// # Errors
+    /// As [`Self::read_chunk`].
+    pub async fn read_events(
+        &self,
+        unread: &mut UnreadEvents,
+        bytes: u64,
+        meter: &mut Meter,
+    ) -> Result<Vec<WatchEvent>, RequestError> {
+        unread.read(self.state_with(unread.revisions())?, bytes, meter).await.map_err(unreadable)
+    }
+
+    /// The newest state that has all versions of these revisions.
+    fn state_with(&self, [oldest, newest]: [Revision; 2]) -> Result<&Store<R>, RequestError> {
+        // The reply may belong to an applied write, and `Diverged` would tell the client that it had no effect.
+        self.check_not_diverged().map_err(|_| RequestError::StorageFailed)?;
+        let mut states = [&self.store].into_iter().chain(self.earlier.states());
+        let found = states.find(|store| store.complete_from <= oldest && newest <= store.revision);
+        found.ok_or(RequestError::ReadTooSlowly)
     }
 
     /// Reads all that is unread in a reply, at once.
@@ -504,8 +542,7 @@ impl<R: StateReader> View<R> {
     /// # Errors
     /// The state is diverged or unreadable.
     pub fn events(&self, after: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, RequestError> {
-        self.check_not_diverged()?;
-        self.store.events(after.next(), limit, bytes).map_err(unreadable)
+        Slice { events: limit, bytes }.read(self, after, usize::MAX).map(|(events, _)| events)
     }
 
     /// A hash over the key-values readable at the compact revision and every later change up to `revision` (0
@@ -564,7 +601,7 @@ pub fn check_and_prepare<R: StateReader>(
     }
     permission?;
     view.check_cost(command)?;
-    let kept_bytes = view.check_sizes(command)?;
+    let [kept_bytes, _] = view.check_sizes(command)?;
     let mut prepared = prepare(caller, command);
     prepared.growth_bytes += kept_bytes;
     if prepared.command.len() > COMMAND_BYTES { Err(RequestError::RequestTooLarge) } else { Ok(prepared) }
@@ -591,11 +628,11 @@ impl<R: StateReader> View<R> {
         cost::check(&self.store, command, Older::AllIndexed).map_err(RequestError::from)
     }
 
-    /// Returns the bytes of stored values that a valid command writes again.
+    /// Returns the bytes of stored values that a valid command writes again, and of those that it compares.
     ///
     /// # Errors
     /// [`RequestError::TooLarge`] with the first bound that the command exceeds.
-    pub fn check_sizes(&self, command: &Command) -> Result<u64, RequestError> {
+    pub fn check_sizes(&self, command: &Command) -> Result<[u64; 2], RequestError> {
         let (mut kept, mut compared) = (0, 0);
         match command {
             Command::Auth(AuthChange::AddUser { name, .. } | AuthChange::AddRole { name }) => {
@@ -610,13 +647,13 @@ impl<R: StateReader> View<R> {
             {
                 SizeLimit::ALARMS.check(size_of_val(self.alarms()) as u64)?;
             }
-            Command::Put(put) if put.ignore_value => return Ok(self.value_bytes(&put.key)),
+            Command::Put(put) if put.ignore_value => return Ok([self.value_bytes(&put.key), 0]),
             Command::Txn(txn) => self.add_sizes(txn, &mut kept, &mut compared),
             _ => {}
         }
         SizeLimit::KEPT_VALUES.check(kept)?;
         SizeLimit::COMPARED_VALUES.check(compared.saturating_sub(self.live_bytes()))?;
-        Ok(kept)
+        Ok([kept, compared])
     }
 
     fn add_sizes(&self, txn: &Txn, kept: &mut u64, compared: &mut u64) {

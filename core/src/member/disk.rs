@@ -8,6 +8,8 @@
 //! | critical | accepts a last few puts, and then stays behind |
 //! | below [`EXHAUSTED_BYTES`] | keeps new rows in memory, and leaves the state store as it is |
 //!
+//! The memory of the index follows the same steps, see [`index_quota_bytes`].
+//!
 //! The cluster rejects puts only if no quorum has room, see [`crate::consensus::Consensus::voter_without_room`].
 
 use crate::consensus::{DiskShortage, Room, ShortageKind};
@@ -35,6 +37,13 @@ const LAST_PUTS_BYTES: u64 = 64 << 10;
 const EXCESS_MEASUREMENTS: u64 = 600;
 /// A rejected snapshot is no longer needed if it is not offered again within this time.
 const OFFER_TIME: Duration = Duration::from_secs(3);
+
+/// The size at which the index has reached the reserve of its memory. A delete of all keys copies the index and
+/// adds a tombstone to each key, while readers still have the original.
+#[must_use]
+pub const fn index_quota_bytes(memory_bytes: u64) -> u64 {
+    memory_bytes / 5 * 2
+}
 
 /// The size of a file system, and the part that this process may still use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -125,6 +134,8 @@ pub(super) struct DiskGuard {
     space: DiskSpace,
     pub size: StateSize,
     has_default_quota: bool,
+    /// See [`super::MemberSettings::index_bytes`].
+    index_bytes: u64,
     /// Size of the entries that arrived before the newest measurement and after the one before it, and of
     /// those that arrived since.
     arrived: [u64; 2],
@@ -142,11 +153,12 @@ pub(super) struct DiskGuard {
 }
 
 impl DiskGuard {
-    pub fn new(has_default_quota: bool) -> Self {
+    pub fn new(has_default_quota: bool, index_bytes: u64) -> Self {
         Self {
             space: DiskSpace::UNLIMITED,
             size: StateSize::default(),
             has_default_quota,
+            index_bytes,
             arrived: [0; 2],
             room: Room::Enough,
             last_puts_bytes: None,
@@ -172,6 +184,37 @@ impl DiskGuard {
         self.arrived[1] += bytes as u64;
     }
 
+    /// Takes the size from a report of the state half.
+    pub const fn resize(&mut self, size: StateSize) {
+        self.arrived[1] += size.kept_bytes.saturating_sub(self.size.kept_bytes);
+        self.size = size;
+    }
+
+    /// The size of the index at which a shortage of this kind begins.
+    const fn index_threshold(&self, kind: ShortageKind) -> u64 {
+        let eighth = index_quota_bytes(self.index_bytes) / 8;
+        match kind {
+            ShortageKind::NearReserve | ShortageKind::NoRoomForRepair => 6 * eighth,
+            // With the margin, the next few writes do not begin another shortage.
+            ShortageKind::BelowReserve if matches!(self.room, Room::Low | Room::Full) => 7 * eighth,
+            ShortageKind::BelowReserve => 8 * eighth,
+            ShortageKind::StaysBehind | ShortageKind::SnapshotTooLarge => 12 * eighth,
+        }
+    }
+
+    const fn lacks_memory(&self, kind: ShortageKind) -> bool {
+        self.size.memory_bytes > self.index_threshold(kind)
+    }
+
+    fn memory_shortage(&self) -> Option<DiskShortage> {
+        let kinds = [ShortageKind::StaysBehind, ShortageKind::BelowReserve, ShortageKind::NearReserve];
+        let kind =
+            kinds.into_iter().skip((!self.stays_behind).into()).find(|kind| self.lacks_memory(*kind))?;
+        let [free_bytes, needed_bytes] = [self.size.memory_bytes, self.index_threshold(kind)]
+            .map(|used_bytes| self.index_bytes.saturating_sub(used_bytes));
+        Some(DiskShortage { is_memory: true, kind, free_bytes, needed_bytes })
+    }
+
     const fn unwritten_bytes(&self, more_bytes: usize) -> u64 {
         COPIES * (self.arrived[0] + self.arrived[1] + more_bytes as u64)
     }
@@ -183,7 +226,8 @@ impl DiskGuard {
         };
         self.room = if self.stays_behind {
             Room::Full
-        } else if lacks(self.size.deletion_bytes, Room::Low) {
+        } else if lacks(self.size.deletion_bytes, Room::Low) || self.lacks_memory(ShortageKind::BelowReserve)
+        {
             Room::Low
         } else if self.has_default_quota && lacks(self.size.repair_bytes(), Room::AtQuota) {
             Room::AtQuota
@@ -195,9 +239,16 @@ impl DiskGuard {
 
     /// The shortage at the last [`Self::judge`].
     pub fn shortage(&self) -> Option<DiskShortage> {
+        // If both are equally severe, this returns the last.
+        self.memory_shortage().into_iter().chain(self.disk_shortage()).max_by_key(|shortage| shortage.kind)
+    }
+
+    fn disk_shortage(&self) -> Option<DiskShortage> {
         let [plain, repair] =
             [self.size.deletion_bytes, self.size.repair_bytes()].map(|kept| self.space.headroom(kept, 0));
-        let (kind, free_bytes, needed_bytes) = match (self.rejected, self.room) {
+        let is_only_memory = !plain.is_short(true) && self.lacks_memory(ShortageKind::BelowReserve);
+        let room = if is_only_memory { Room::Enough } else { self.room };
+        let (kind, free_bytes, needed_bytes) = match (self.rejected, room) {
             (Some((needed, _)), _) => (ShortageKind::SnapshotTooLarge, self.space.state.free_bytes, needed),
             (_, Room::Full) => (ShortageKind::StaysBehind, plain.free_bytes, plain.ample_bytes()),
             (_, Room::Low) => (ShortageKind::BelowReserve, plain.free_bytes, plain.ample_bytes()),
@@ -209,7 +260,7 @@ impl DiskGuard {
             }
             _ => return None,
         };
-        Some(DiskShortage { kind, free_bytes, needed_bytes })
+        Some(DiskShortage { is_memory: false, kind, free_bytes, needed_bytes })
     }
 
     /// How much log may be kept for other members. `None` while the WAL need not be short.
@@ -221,11 +272,12 @@ impl DiskGuard {
 
     /// Whether the remaining space is needed for deletes and compactions alone.
     fn is_critical(&self) -> bool {
-        [(self.space.state, self.size.deletion_bytes), (self.space.wal, 0)].iter().any(
-            |(disk, kept_bytes)| {
-                disk.free_bytes < disk.critical_bytes() + kept_bytes + self.unwritten_bytes(0)
-            },
-        )
+        self.lacks_memory(ShortageKind::StaysBehind)
+            || [(self.space.state, self.size.deletion_bytes), (self.space.wal, 0)].iter().any(
+                |(disk, kept_bytes)| {
+                    disk.free_bytes < disk.critical_bytes() + kept_bytes + self.unwritten_bytes(0)
+                },
+            )
     }
 
     /// Whether the next write of the state store may fail.
@@ -303,7 +355,7 @@ mod tests {
     }
 
     fn measured(space: DiskSpace) -> DiskGuard {
-        let mut guard = DiskGuard::new(true);
+        let mut guard = DiskGuard::new(true, u64::MAX);
         guard.measure(at(0), space);
         guard
     }
@@ -317,7 +369,7 @@ mod tests {
 
     #[test]
     fn the_quota_is_the_store_and_the_space_above_the_reserve() {
-        let size = StateSize { stored_bytes: 160 * MIB, deletion_bytes: 10 * MIB, snapshot_bytes: None };
+        let size = StateSize { stored_bytes: 160 * MIB, deletion_bytes: 10 * MIB, ..StateSize::default() };
         let quota = |space: DiskSpace| space.quota_bytes(size) / MIB;
         assert_eq!([quota(shared(600, 300)), quota(shared(600, 100))], [250, 160]);
         let apart = |free| DiskSpace { state: disk(LARGE, 1_266), wal: disk(600, free) };
@@ -336,6 +388,26 @@ mod tests {
             ]
         });
         assert_eq!(steps, core::array::from_fn(|taken| core::array::from_fn(|step| step < taken)));
+    }
+
+    #[test]
+    fn a_member_takes_the_same_steps_as_its_index_grows() {
+        use ShortageKind::{BelowReserve, NearReserve, StaysBehind};
+        let mut guard = DiskGuard::new(true, 200 * MIB);
+        let steps = [60, 61, 81, 71, 69, 121].map(|mebibytes| {
+            guard.resize(StateSize { memory_bytes: mebibytes * MIB, ..StateSize::default() });
+            guard.admits_puts(true, || 100 << 20);
+            (guard.judge(0), guard.shortage().filter(|of| of.is_memory).map(|of| of.kind))
+        });
+        let (near, low) = ((Room::Enough, Some(NearReserve)), (Room::Low, Some(BelowReserve)));
+        assert_eq!(steps, [(Room::Enough, None), near, low, low, near, (Room::Full, Some(StaysBehind))]);
+    }
+
+    #[test]
+    fn values_that_a_small_entry_writes_again_count_like_entries() {
+        let mut guard = measured(shared(600, 230));
+        guard.resize(StateSize { kept_bytes: 11 * MIB, ..StateSize::default() });
+        assert_eq!(guard.judge(0), Room::Low);
     }
 
     #[test]
@@ -362,8 +434,8 @@ mod tests {
     fn the_default_quota_leaves_room_for_a_snapshot() {
         let size = |mebibytes| StateSize {
             stored_bytes: mebibytes * MIB,
-            deletion_bytes: 0,
             snapshot_bytes: Some(mebibytes * MIB),
+            ..StateSize::default()
         };
         assert_eq!(shared(600, 550).quota_bytes(size(50)), 200 * MIB);
         let judge = |has_default_quota, stored| {
@@ -379,7 +451,7 @@ mod tests {
     #[test]
     fn a_snapshot_that_has_filled_the_disk_waits_for_more_room() {
         let id = SnapshotId { sender: MemberId(2), incarnation: Incarnation(1), number: 1 };
-        let mut guard = DiskGuard::new(true);
+        let mut guard = DiskGuard::new(true, u64::MAX);
         let mut admits = |free| {
             guard.measure(at(0), shared(600, free));
             guard.admits_snapshot(at(0), id, 100 * MIB) && guard.admits_chunk()

@@ -107,7 +107,7 @@ impl Display for MemberEvent {
             Self::DiskAlarm { active: true, .. } => write!(f, "no quorum has room"),
             Self::DiskAlarm { active: false, .. } => write!(f, "a quorum has room again"),
             Self::DiskShortage(Some(shortage)) => {
-                write!(f, "the disk is nearly full: the member {}", shortage.kind)
+                write!(f, "disk space or memory is short: the member {}", shortage.kind)
             }
             Self::DiskShortage(None) => write!(f, "the disk has room again"),
             Self::GivingUp(trouble) => write!(f, "giving up the lead: {trouble}"),
@@ -139,6 +139,7 @@ impl Display for ToStateHalf {
             Self::Install { last, .. } => write!(f, "install through {last}"),
             Self::NotInstalled => write!(f, "not installed"),
             Self::SyncThrough(index) => write!(f, "sync through {index}"),
+            Self::Short(is_short) => write!(f, "is short: {is_short}"),
             Self::SaveSpace(saves) => write!(f, "save space: {saves}"),
             Self::DropUnfinished => write!(f, "drop an unfinished snapshot"),
             Self::HoldRows(holds) => write!(f, "hold rows: {holds}"),

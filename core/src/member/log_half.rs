@@ -118,7 +118,7 @@ impl LogHalf {
         Self {
             leases: Leases::new(settings.leases, leases),
             auto_compaction: AutoCompaction::new(settings.retention, now.monotonic),
-            disk: DiskGuard::new(settings.quota_bytes.is_none()),
+            disk: DiskGuard::new(settings.quota_bytes.is_none(), settings.index_bytes),
             settings,
             member,
             incarnation,

@@ -10,9 +10,9 @@ pub(super) use outgoing::Outgoing;
 
 use super::io::{StateEffect, ToLogHalf};
 use crate::consensus::{Chunk, Snapshot, SnapshotMessage};
-use crate::kv::mvcc::store::successor;
-use crate::storage::{Position, ReadFailed, StateReader, Table};
-use crate::types::{LogId, MemberId, SnapshotId, StateNumber};
+use crate::kv::mvcc::{index::Index, row::Row, store::successor};
+use crate::storage::{Position, ReadFailed, StateReader, Table, parse_revision_key};
+use crate::types::{LogId, MemberId, Revision, SnapshotId, StateNumber};
 use alloc::{collections::VecDeque, string::String, vec::Vec};
 use bytes::Bytes;
 use core::{ops::ControlFlow, time::Duration};
@@ -84,8 +84,30 @@ pub struct ReadChunk<R: StateReader> {
     pub snapshot: SnapshotId,
     run: u64,
     reader: R,
+    needed: Needed,
     after: Option<Position>,
     bytes: usize,
+}
+
+/// Tells the rows of a pinned state from its garbage.
+#[derive(Clone, Debug)]
+struct Needed {
+    /// It may be newer than the state, but has lost no version that the state needs.
+    index: Index,
+    compact_revision: Revision,
+}
+
+impl Needed {
+    /// A malformed row is none, so that the receiver reports it.
+    fn is_garbage(&self, key: &[u8], row: &Bytes) -> bool {
+        let Some(id) = parse_revision_key(key).filter(|id| id.main < self.compact_revision) else {
+            return false;
+        };
+        Row::parse(row.clone()).is_some_and(|row| {
+            let read = self.index.get(row.key()).and_then(|record| record.live_at(self.compact_revision));
+            read.is_none_or(|read| read.id != id)
+        })
+    }
 }
 
 /// The answer to a [`ReadChunk`].
@@ -112,7 +134,7 @@ impl<R: StateReader> ReadChunk<R> {
     /// Reads the rows of one chunk. A failure is part of the result.
     #[must_use]
     pub fn run(self) -> ChunkRead {
-        let rows = read_rows(&self.reader, self.after, self.bytes);
+        let rows = read_rows(&self.reader, &self.needed, self.after, self.bytes);
         let part = rows.map(|rows| Part { chunk: rows.encode(), through: rows.through(), last: rows.last });
         ChunkRead { to: self.to, snapshot: self.snapshot, run: self.run, part }
     }
@@ -199,10 +221,11 @@ impl Rows {
 
 const TABLES: [Table; 3] = [Table::Meta, Table::Revisions, Table::IndexLog];
 
-/// Reads the rows after a position until they have `bytes`. Rows are sent as they are stored: values stay
-/// compressed, and the receiver cleans the garbage itself.
+/// Reads the rows after a position until they have `bytes`. Rows are sent as they are stored, so values stay
+/// compressed. Garbage is left out, because it may have secrets that were deleted.
 fn read_rows<R: StateReader>(
     reader: &R,
+    needed: &Needed,
     after_row: Option<Position>,
     bytes: usize,
 ) -> Result<Rows, ReadFailed> {
@@ -214,6 +237,9 @@ fn read_rows<R: StateReader>(
         let (Table::Meta | Table::Revisions | Table::IndexLog) = table;
         let start = after_row.as_ref().filter(|row| row.table == table).map(|row| successor(&row.key));
         reader.scan(table, &start.unwrap_or_default(), &[], &mut |key, value| {
+            if table == Table::Revisions && needed.is_garbage(key, &value) {
+                return ControlFlow::Continue(());
+            }
             sum += key.len() + value.len();
             rows.push((table, Bytes::copy_from_slice(key), value));
             if sum >= bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -17,6 +17,8 @@ use super::snapshot::{Incoming, Outgoing};
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{Alarm, AlarmKind, RequestError};
 use crate::consensus::Entry;
+use crate::kv::mvcc::Cleaning;
+use crate::machine::earlier::SWEEP_INTERVAL;
 use crate::machine::{CompactionCounts, Machine, MachineEffect, MachineInput, StateSize, View};
 use crate::storage::{StateReader, WriteBatch};
 use crate::types::timeline::Timeline;
@@ -93,6 +95,10 @@ pub struct StateHalf<R: StateReader> {
     held: Held,
     /// See [`ToStateHalf::HoldRows`].
     is_disk_exhausted: bool,
+    /// See [`ToStateHalf::Short`].
+    is_short: bool,
+    /// The next [`Machine::sweep`]; never, if it has nothing to do.
+    sweep_at: Monotonic,
     /// Batches handed to the host and not yet synced.
     unsynced: VecDeque<(BatchNumber, LogIndex)>,
     /// The index through which this member's log is durable, and the write that made it so.
@@ -169,6 +175,8 @@ impl<R: StateReader> StateHalf<R> {
             due: NextDeadline::default(),
             held: Held::default(),
             is_disk_exhausted: false,
+            is_short: false,
+            sweep_at: Monotonic::NEVER,
             unsynced: VecDeque::new(),
             durable: (LogIndex::default(), WriteNumber::default()),
             synced: LogIndex::default(),
@@ -199,7 +207,8 @@ impl<R: StateReader> StateHalf<R> {
         let digests = self.agreement.repeat_at.min(scrub_at);
         let background =
             if self.machine.has_background_work() { self.pace.next_slice() } else { Monotonic::NEVER };
-        self.due.at().min(self.held.leave_at).min(self.report_at).min(snapshots).min(digests).min(background)
+        let timers = self.due.at().min(self.held.leave_at).min(self.report_at).min(self.sweep_at);
+        timers.min(snapshots).min(digests).min(background)
     }
 
     /// Handles one input. Most effects come from `flush`.
@@ -262,6 +271,7 @@ impl<R: StateReader> StateHalf<R> {
         }
         let (first, is_large) = (out.len(), self.unreported_bytes >= self.batch_limits.report_bytes);
         self.compare_digests(now.monotonic, out);
+        self.sweep_when_due(now.monotonic);
         self.machine.flush(&mut self.effects);
         self.route(out);
         self.answer_reads(out);
@@ -279,6 +289,22 @@ impl<R: StateReader> StateHalf<R> {
         }
         self.pace.end_turn(now.monotonic);
         self.check_invariants();
+    }
+
+    fn sweep_when_due(&mut self, now: Monotonic) {
+        if self.sweep_at <= now {
+            self.sweep_at = Monotonic::NEVER;
+            self.machine.sweep(self.is_short);
+        }
+        if self.machine.keeps_earlier() {
+            self.sweep_at = self.sweep_at.min(now + SWEEP_INTERVAL);
+        }
+    }
+
+    /// See [`Machine::thorough_cleaning`]. The host must pass it to the state store after all earlier effects.
+    #[must_use]
+    pub fn thorough_cleaning(&self) -> Option<Cleaning> {
+        self.machine.thorough_cleaning()
     }
 
     /// Whether committed entries are waiting and can be applied now.
@@ -362,6 +388,7 @@ impl<R: StateReader> StateHalf<R> {
             }
             ToStateHalf::SyncThrough(index) => self.sync.wanted = self.sync.wanted.max(index),
             ToStateHalf::SaveSpace(saves) => self.machine.save_space(saves),
+            ToStateHalf::Short(is_short) => self.is_short = is_short,
             ToStateHalf::HoldRows(holds) => self.is_disk_exhausted = holds,
             ToStateHalf::Digest { from, message } => self.on_digest(now.monotonic, from, message, out),
             message => self.on_snapshot_message(now, message, out),

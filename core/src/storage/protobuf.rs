@@ -51,7 +51,8 @@ pub(crate) fn take_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     bytes.split_off(..length)
 }
 
-pub(crate) fn put_varint(mut number: u64, out: &mut Vec<u8>) {
+/// Appends a number in groups of seven bits, the lowest first.
+pub fn put_varint(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number.to_le_bytes()[0] | 0x80);
         number >>= 7;

@@ -38,6 +38,9 @@ impl Display for HubEffect {
         if let Some(canceled) = &response.canceled {
             write!(f, " canceled {canceled:?}")?;
         }
+        if let Some(unread) = &response.unread {
+            write!(f, " {} unread bytes of events", unread.bytes())?;
+        }
         for event in response.events.iter().take(LISTED_MAX) {
             let sign = if event.kind == EventKind::Delete { '-' } else { '+' };
             write!(f, " {sign}{}", event.kv.key().escape_ascii())?;

@@ -1,7 +1,9 @@
 //! The watch hub: an actor that takes requests and views, and emits responses.
 
 use super::schedule::{Group, Schedule};
+use super::slice::Slice;
 use super::stream::{GroupId, Outlet, Stream, SyncState, Undrained, Watcher};
+use super::unread::measure;
 use super::watcher_group::{
     ChunkLimits, EventChunk, Interest, Keys, Matched, WatcherGroup, WatcherId, chunks,
 };
@@ -10,8 +12,7 @@ use super::{
 };
 use crate::command::RequestError;
 use crate::kv::auth::Auth;
-use crate::kv::mvcc::{EncodedKeyValue, Event, EventKind};
-use crate::machine::PreviousValue;
+use crate::kv::mvcc::{EncodedKeyValue, Event};
 use crate::types::{Monotonic, Now, Revision, RevisionId, StreamId, WatchId};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -55,19 +56,6 @@ pub struct WatchHub<H> {
     ticks: BTreeSet<(Monotonic, StreamId)>,
 }
 
-/// An amount of history, either as a budget for a read or as the amount that was read.
-#[derive(Clone, Copy, Debug, Default)]
-struct Slice {
-    events: usize,
-    bytes: usize,
-}
-
-impl Slice {
-    fn of(events: &[Event]) -> Self {
-        Self { events: events.len(), bytes: events.iter().map(|event| event.kv.plain_bytes()).sum() }
-    }
-}
-
 /// The key-values of the events that a watch wants, by index of the event. The others stay empty.
 fn decompress(matched: &[Matched<'_>], events: &[Event]) -> Result<Vec<EncodedKeyValue>, RequestError> {
     let mut current =
@@ -82,7 +70,7 @@ fn decompress(matched: &[Matched<'_>], events: &[Event]) -> Result<Vec<EncodedKe
 
 /// The previous key-values that watches requested, by index of the event.
 struct Previous {
-    versions: BTreeMap<usize, PreviousValue>,
+    versions: BTreeMap<usize, EncodedKeyValue>,
     bytes: usize,
     /// Index of the first event that was not processed.
     end: usize,
@@ -449,14 +437,16 @@ impl<H: History> WatchHub<H> {
             group.cursor = group.cursor.max(stop);
             return Slice::default();
         }
-        let slice = view.events(group.cursor, budget.events, budget.bytes);
-        let mut read = slice.as_ref().map_or_else(|_| Slice::default(), |events| Slice::of(events));
+        let slice = budget.read(&*view, group.cursor, out.undrained.large_bytes(&self.limits));
+        let mut read = slice.as_ref().map_or_else(|_| Slice::default(), |(events, _)| Slice::of(events));
+        let large = slice.as_ref().ok().and_then(|(events, is_large)| events.last().filter(|_| *is_large));
+        let large = large.map(|event| event.id.main);
         // Only after the read is it certain whether rows of the slice were compacted meanwhile.
         if unsynced.is_some() && self.cancel_compacted(group, out) {
             return read;
         }
         let Some((mut events, mut through)) =
-            slice.ok().and_then(|events| self.complete_slice(group.cursor, events, budget))
+            slice.ok().and_then(|slice| self.complete_slice(group.cursor, slice, budget))
         else {
             // If the view's compact revision does not explain the gap, the hub retries later: either a newer
             // view will arrive, or the store is broken and the member is about to stop.
@@ -472,7 +462,7 @@ impl<H: History> WatchHub<H> {
         if let Some(id) = unsynced {
             self.merge_passed(group, id, through);
         }
-        match self.deliver(group, &events, unsynced.map(|_| through), out) {
+        match self.deliver(group, (&events, large), unsynced.map(|_| through), out) {
             Ok(delivered) => {
                 group.cursor = delivered.through.unwrap_or(through);
                 read.bytes += delivered.previous_bytes;
@@ -488,7 +478,7 @@ impl<H: History> WatchHub<H> {
     fn complete_slice(
         &self,
         after: Revision,
-        events: Vec<Event>,
+        (events, ends_large): (Vec<Event>, bool),
         budget: Slice,
     ) -> Option<(Vec<Event>, Revision)> {
         let imported = self.view.imported_through();
@@ -508,7 +498,8 @@ impl<H: History> WatchHub<H> {
             last = event.id;
         }
         let read = Slice::of(&events);
-        let is_cut = !events.is_empty() && (read.events >= budget.events || read.bytes >= budget.bytes);
+        let is_cut =
+            !events.is_empty() && (ends_large || read.events >= budget.events || read.bytes >= budget.bytes);
         let through = if is_cut { last.main } else { reached(last.main) };
         (is_cut || through == self.view.revision()).then_some((events, through))
     }
@@ -552,17 +543,21 @@ impl<H: History> WatchHub<H> {
 
     /// Sends a slice to the watches of a group that want some of its events. `through` is the end of a slice
     /// of history. If the matches or the previous key-values exceed their limit, only the first events are sent.
-    /// If the store cannot be read, nothing is sent.
+    /// If the store cannot be read, nothing is sent. The slice has only one event of the revision `large`.
     fn deliver(
         &mut self,
         group: &mut WatcherGroup,
-        mut events: &[Event],
+        (mut events, large): (&[Event], Option<Revision>),
         mut through: Option<Revision>,
         out: &mut Outlet<'_>,
     ) -> Result<Delivered, RequestError> {
         let (mut matched, matched_end) = group.matched(events, self.limits.slice_matches);
+        let held = &events[..events.partition_point(|event| Some(event.id.main) != large).min(matched_end)];
         let Previous { versions: previous, bytes: previous_bytes, end } =
-            self.read_previous(&matched, &events[..matched_end])?;
+            self.read_previous(&matched, held, out.undrained.large_bytes(&self.limits))?;
+        if let (0, Some(first)) = (end, events.first()) {
+            return self.deliver_unread(group, first.id.main, through.is_some(), out);
+        }
         let mut delivered = Delivered { through: None, previous_bytes };
         if end < events.len() {
             events = &events[..end];
@@ -598,35 +593,66 @@ impl<H: History> WatchHub<H> {
                 }
             }
         }
+        self.add_victims(group, victims);
+        Ok(delivered)
+    }
+
+    /// Sends one large revision, but holds none of its events.
+    fn deliver_unread(
+        &mut self,
+        group: &mut WatcherGroup,
+        revision: Revision,
+        is_history: bool,
+        out: &mut Outlet<'_>,
+    ) -> Result<Delivered, RequestError> {
+        let store_revision = if is_history { self.view.revision() } else { revision };
+        let (claim, mut victims) = (self.view.claim(), Vec::new());
+        for (members, fragments) in measure(&*self.view, group, revision, self.limits.fragment_bytes)? {
+            for ((id, watch), _) in members.iter().filter(|(_, next_revision)| *next_revision <= revision) {
+                let stream = self.streams.get_mut(&id).expect("the stream of a member");
+                if stream.is_full(&self.limits, out.undrained) {
+                    victims.push(((id, watch), revision));
+                } else {
+                    let head = WatchResponse { revision, store_revision, watch, ..WatchResponse::default() };
+                    stream.send_unread(id, &head, (&fragments, &claim), out);
+                }
+            }
+        }
+        self.add_victims(group, victims);
+        // That was the work of a whole slice, at least.
+        Ok(Delivered { through: Some(revision), previous_bytes: self.limits.slice_bytes })
+    }
+
+    fn add_victims(&mut self, group: &mut WatcherGroup, victims: Vec<(WatcherId, Revision)>) {
         for (member, next_revision) in victims {
             let stream = self.streams.get_mut(&member.0).expect("the stream of a member");
             group.remove(&stream.watches[&member.1].interest, member);
             stream.add_victim(member.1, next_revision);
         }
-        Ok(delivered)
     }
 
     /// Reads the previous key-values that watches asked for, by index of the event. Stops at the end of a
-    /// revision after `slice_bytes`.
-    fn read_previous(&self, matched: &[Matched<'_>], events: &[Event]) -> Result<Previous, RequestError> {
+    /// revision after `slice_bytes`, and before a revision with more than `large_bytes`.
+    fn read_previous(
+        &self,
+        matched: &[Matched<'_>],
+        events: &[Event],
+        large_bytes: usize,
+    ) -> Result<Previous, RequestError> {
         let wanted: BTreeSet<usize> = matched
             .iter()
             .filter(|set| set.needs.prev_kv)
             .flat_map(|set| set.places.iter().copied())
             .collect();
-        // A put that creates its key has no previous key-value, even if the same txn deleted the key before.
-        let creates =
-            |event: &Event| event.kind == EventKind::Put && event.kv.create_revision() == event.id.main;
-        let places: Vec<usize> = wanted.into_iter().filter(|place| !creates(&events[*place])).collect();
-        // For an event at the compact revision the previous key-value is missing, as in etcd.
+        let places: Vec<usize> = wanted.range(..events.len()).copied().collect();
         let changes: Vec<&Event> = places.iter().map(|place| &events[*place]).collect();
-        let read = self.view.before(&changes, self.limits.slice_bytes)?;
+        let read = self.view.before(&changes, self.limits.slice_bytes, large_bytes)?;
         let unread = places.get(read.len()).map(|place| events[*place].id.main);
         let end =
             unread.map_or(events.len(), |unread| events.partition_point(|event| event.id.main < unread));
         let versions: BTreeMap<_, _> =
             places.into_iter().zip(read).filter_map(|(place, kv)| Some((place, kv?))).collect();
-        Ok(Previous { bytes: versions.values().map(PreviousValue::bytes).sum(), versions, end })
+        Ok(Previous { bytes: versions.values().map(|kv| kv.0.len()).sum(), versions, end })
     }
 
     /// Groups the events at these indexes into responses.
@@ -634,17 +660,13 @@ impl<H: History> WatchHub<H> {
         places: &[usize],
         prev_kv: bool,
         events: &[Event],
-        (current, previous): (&[EncodedKeyValue], &BTreeMap<usize, PreviousValue>),
+        (current, previous): (&[EncodedKeyValue], &BTreeMap<usize, EncodedKeyValue>),
         limits: ChunkLimits,
     ) -> Vec<EventChunk> {
         let event_at = |&place: &usize| {
             let Event { id, kind, .. } = &events[place];
-            let (prev_kv, unread_bytes) = match previous.get(&place).filter(|_| prev_kv) {
-                Some(PreviousValue::Read(kv)) => (Some(kv.clone()), 0),
-                Some(PreviousValue::Unread(bytes)) => (None, *bytes),
-                None => (None, 0),
-            };
-            (id.main, WatchEvent { kind: *kind, kv: current[place].clone(), prev_kv, unread_bytes })
+            let prev_kv = previous.get(&place).filter(|_| prev_kv).cloned();
+            (id.main, WatchEvent { kind: *kind, kv: current[place].clone(), prev_kv })
         };
         chunks(places.iter().map(event_at).collect(), limits)
     }

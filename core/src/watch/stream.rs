@@ -1,8 +1,10 @@
 //! One client's stream: its watches, and the bytes of responses that the client has not received yet.
 
+use super::unread::{Span, UnreadEvents};
 use super::watcher_group::{EventChunk, Interest, WatcherId};
 use super::{HubEffect, HubLimits, WatchRequest, WatchResponse};
 use crate::kv::auth::Caller;
+use crate::kv::mvcc::Claim;
 use crate::types::{Monotonic, Revision, StreamId, WatchId};
 use alloc::{collections::BTreeMap, vec::Vec};
 
@@ -70,6 +72,13 @@ impl Undrained {
         } else {
             limits.stream_bytes.min(half / self.streams.max(1))
         }
+    }
+
+    /// See [`HubLimits::large_bytes`].
+    pub fn large_bytes(self, limits: &HubLimits) -> usize {
+        /// A stream may hold this much in any case, because reading it later costs more.
+        const SMALL_BYTES: usize = 16 << 10;
+        limits.large_bytes.min(self.stream_limit(limits).max(SMALL_BYTES))
     }
 }
 
@@ -148,10 +157,7 @@ impl Stream {
             if self.is_full(limits, out.undrained) {
                 return Some(chunk.first);
             }
-            self.watches.get_mut(&watch).expect("a watch of this stream").is_idle = false;
-            if chunk.last > self.stalled.1 {
-                self.stalled = (self.stalled.0 + 1, chunk.last);
-            }
+            self.note_events(watch, chunk.last);
             let revision = through.filter(|_| number + 1 == count).unwrap_or(chunk.last);
             let store_revision = store_revision.unwrap_or(chunk.last);
             let pieces = if fragment {
@@ -174,5 +180,31 @@ impl Stream {
             }
         }
         None
+    }
+
+    /// Sends one watch's events of a large revision. `head` has the other fields of the response.
+    pub fn send_unread(
+        &mut self,
+        id: StreamId,
+        head: &WatchResponse,
+        (fragments, claim): (&[Span], &Claim),
+        out: &mut Outlet<'_>,
+    ) {
+        self.note_events(head.watch, head.revision);
+        let Watcher { interest, fragment, .. } = &self.watches[&head.watch];
+        let whole = fragments.iter().copied().reduce(Span::join).filter(|_| !fragment);
+        let (spans, interest) =
+            (if whole.is_some() { whole.as_slice() } else { fragments }, interest.clone());
+        for (number, span) in spans.iter().enumerate() {
+            let unread = Some(UnreadEvents::new(interest.clone(), *span, claim.clone()));
+            self.emit(id, WatchResponse { fragment: number + 1 < spans.len(), unread, ..head.clone() }, out);
+        }
+    }
+
+    fn note_events(&mut self, watch: WatchId, revision: Revision) {
+        self.watches.get_mut(&watch).expect("a watch of this stream").is_idle = false;
+        if revision > self.stalled.1 {
+            self.stalled = (self.stalled.0 + 1, revision);
+        }
     }
 }

@@ -83,6 +83,15 @@ impl Interest {
         let needs = Needs { no_put: request.no_put, no_delete: request.no_delete, prev_kv: request.prev_kv };
         Some(Self { keys: Keys::new(&request.range)?, needs })
     }
+
+    pub fn wants(&self, Event { kind, key, .. }: &Event) -> bool {
+        let has_key = match &self.keys {
+            Keys::One(own) => own == key,
+            Keys::Range(Interval { start, end: End::Before(end) }) => start <= key && key < end,
+            Keys::Range(Interval { start, end: End::Open }) => start <= key,
+        };
+        has_key && self.needs.want(*kind)
+    }
 }
 
 /// The watches with the same keys and needs, called *members* in this module. Each has its next revision,
@@ -264,33 +273,28 @@ impl WatcherGroup {
             if matches > matches_max && event.id.main != events[place - 1].id.main {
                 return (found.into_values().collect(), place);
             }
-            if let Some(set) = self.exact.get(&event.key) {
-                add_match(&mut found, set, event.kind, place);
-            }
-            self.ranges.visit(&event.key, |set| {
-                matches += set.by_needs.len();
-                add_match(&mut found, set, event.kind, place);
+            matches += self.visit(event, |number, needs, members| {
+                let new = || Matched { needs, members, places: Vec::new() };
+                found.entry((number, needs)).or_insert_with(new).places.push(place);
             });
         }
         (found.into_values().collect(), events.len())
     }
-}
 
-fn add_match<'a>(
-    found: &mut BTreeMap<(u64, Needs), Matched<'a>>,
-    set: &'a WatcherSet,
-    kind: EventKind,
-    place: usize,
-) {
-    for &(needs, ref members) in &set.by_needs {
-        if needs.want(kind) {
-            let matched = found.entry((set.number, needs)).or_insert_with(|| Matched {
-                needs,
-                members,
-                places: Vec::new(),
-            });
-            matched.places.push(place);
-        }
+    /// Visits the members that want an event, with the number of their set. Returns how many interests in ranges
+    /// contain its key.
+    pub fn visit<'a>(&'a self, event: &Event, mut visit: impl FnMut(u64, Needs, &'a Members)) -> usize {
+        let mut visit_set = |set: &'a WatcherSet| {
+            let wanting = set.by_needs.iter().filter(|(needs, _)| needs.want(event.kind));
+            wanting.for_each(|(needs, members)| visit(set.number, *needs, members));
+        };
+        self.exact.get(&event.key).map(&mut visit_set);
+        let mut in_ranges = 0;
+        self.ranges.visit(&event.key, |set| {
+            in_ranges += set.by_needs.len();
+            visit_set(set);
+        });
+        in_ranges
     }
 }
 

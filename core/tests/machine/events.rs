@@ -3,7 +3,6 @@
 use crate::member::{Member, delete, key, previous, put, then};
 use quorate_core::command::{BumpRevision, Command, Compact, DeleteRange, Op};
 use quorate_core::kv::mvcc::{Event, EventKind};
-use quorate_core::machine::PreviousValue::{Read, Unread};
 use quorate_core::types::{KeyRange, Now, Revision, StreamId};
 use quorate_core::watch::{Canceled, Hub, HubInput, HubLimits, WatchRequest};
 
@@ -92,18 +91,4 @@ fn a_put_that_creates_its_key_has_no_previous_version_in_its_event() {
     let events = &effects.last().unwrap().response.events;
     let events: Vec<_> = events.iter().map(|event| (event.kind, event.prev_kv.is_some())).collect();
     assert_eq!(events, [(EventKind::Delete, true), (EventKind::Put, false)]);
-}
-
-#[test]
-fn only_the_previous_values_of_a_large_revision_stay_unread() {
-    let (mut member, value) = (Member::new(10), "v".repeat(1 << 20));
-    for key in ["a", "b", "c", "d", "a"] {
-        member.apply(&Command::Put(put(key, &value))).unwrap();
-    }
-    let range = KeyRange { key: "a".into(), end: "z".into() };
-    member.apply(&Command::DeleteRange(DeleteRange { range, prev_kv: false })).unwrap();
-    let view = member.machine.view();
-    let events = view.events(Revision(4), 10, usize::MAX).unwrap();
-    let before = view.before(&Vec::from_iter(&events), usize::MAX).unwrap();
-    assert!(matches!(before[..], [None, Some(Read(_)), Some(Unread(_)), _, _, Some(Unread(_))]));
 }

@@ -15,6 +15,7 @@ mod events;
 mod failed_reads;
 mod history;
 mod import_check;
+mod large_revisions;
 mod leases;
 mod member;
 mod model;

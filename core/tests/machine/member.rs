@@ -7,9 +7,7 @@ use quorate_core::command::{
 use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::kv::auth::Caller;
 use quorate_core::kv::mvcc::{CleaningLimits, EncodedKeyValue, Event, EventKind};
-use quorate_core::machine::{
-    Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings, PreviousValue, View,
-};
+use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings, View};
 use quorate_core::storage::{RowOp, StateReader, Table};
 use quorate_core::types::{
     BatchNumber, Incarnation, KeyRange, LogId, MemberId, RequestId, Revision, RevisionId, Term,
@@ -190,8 +188,5 @@ pub(crate) fn previous(
 ) -> Result<Option<EncodedKeyValue>, RequestError> {
     let (id, key) = (RevisionId { main: Revision(revision + 1), sub: 0 }, Bytes::copy_from_slice(key));
     let event = Event { id, kind: EventKind::Put, key, kv: EncodedKeyValue::default().into() };
-    Ok(view.before(&[&event], usize::MAX)?.remove(0).map(|value| match value {
-        PreviousValue::Read(kv) => kv,
-        PreviousValue::Unread(bytes) => panic!("one value of {bytes} bytes is unread"),
-    }))
+    Ok(view.before(&[&event], usize::MAX, usize::MAX)?.remove(0))
 }

@@ -68,10 +68,8 @@ proptest! {
         prop_assert!(kvs.iter().map(|kv| &kv.0).eq(&exported[..LARGE_VALUES]), "a backup has other values");
 
         let events = after.events(before.revision(), usize::MAX, usize::MAX).unwrap();
-        let unread = after.before(&Vec::from_iter(&events), usize::MAX).unwrap();
-        let sizes = unread.iter().flatten().map(|value| value.bytes() as u32);
-        let deletes: Vec<_> = events.into_iter().filter_map(|event| event.kv.into_plain()).collect();
-        let previous = after.read_before(deletes.iter().zip(sizes)).unwrap();
+        let previous = after.before(&Vec::from_iter(&events), usize::MAX, usize::MAX).unwrap();
+        let previous = Vec::from_iter(previous.into_iter().flatten());
         prop_assert!(previous == kvs, "a watcher gets other previous values");
 
         kvs.sort_by_key(|kv| kv.value()[0]);

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use quorate_core::command::RequestError;
 use quorate_core::kv::mvcc::{EncodedKeyValue, Event, EventKind};
-use quorate_core::machine::PreviousValue;
 use quorate_core::types::{KeyRange, Monotonic, Now, Revision, RevisionId, StreamId, WallMs, WatchId};
+use quorate_core::watch::Visit;
 use quorate_core::watch::{History, HubEffect, HubLimits, WatchHub, WatchInput, WatchRequest, WatchResponse};
 use std::{
     sync::{
@@ -102,45 +102,43 @@ impl History for Log {
         Revision(self.compacted.load(Ordering::Relaxed))
     }
 
-    fn events(&self, after: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, RequestError> {
+    fn scan(&self, start: RevisionId, visit: &mut Visit<'_>) -> Result<(), RequestError> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         if self.is_broken.load(Ordering::Relaxed) {
             return Err(RequestError::StorageFailed);
         }
-        let events = self.events.lock().expect("no panic while locked");
-        let mut found: Vec<Event> = Vec::new();
-        let mut sum = 0;
         let is_there =
-            |event: &&Event| event.id.main >= self.removed_below && Some(event.id.main) != self.dropped;
-        for event in events
-            .iter()
-            .filter(|event| after < event.id.main && event.id.main <= self.revision)
-            .filter(is_there)
-        {
-            let full = found.len() >= limit || sum >= bytes;
-            if full && found.last().is_some_and(|last| last.id.main != event.id.main) {
-                break;
-            }
-            sum += event.kv.plain_bytes();
-            found.push(event.clone());
-        }
-        self.greatest_read.fetch_max(found.len(), Ordering::Relaxed);
+            |event: &Event| event.id.main >= self.removed_below && Some(event.id.main) != self.dropped;
+        let events =
+            self.all().into_iter().filter(|event| start <= event.id && event.id.main <= self.revision);
+        let read = events.filter(is_there).take_while(|event| visit(event.clone()).is_continue()).count();
+        self.greatest_read.fetch_max(read, Ordering::Relaxed);
         if let Some(compacted) = self.raised_by_read {
             self.compacted.store(compacted.0, Ordering::Relaxed);
         }
-        Ok(found)
+        Ok(())
     }
 
-    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<PreviousValue>>, RequestError> {
+    fn previous_bytes(&self, _: &Event) -> Option<u32> {
+        unreachable!("no revision of these tests is large")
+    }
+
+    fn before(
+        &self,
+        events: &[&Event],
+        bytes: usize,
+        _: usize,
+    ) -> Result<Vec<Option<EncodedKeyValue>>, RequestError> {
         let (mut found, mut sum) = (Vec::new(), 0);
         for changes in events.chunk_by(|one, next| one.id.main == next.id.main) {
             for event in changes {
+                let creates = event.kv.clone().into_plain().unwrap().create_revision() == event.id.main;
                 let kv = match self.at(&event.key, Revision(event.id.main.0 - 1)) {
                     Err(RequestError::Compacted) => None,
-                    kv => kv?,
+                    kv => kv?.filter(|_| !creates),
                 };
                 sum += kv.as_ref().map_or(0, |kv| kv.0.len());
-                found.push(kv.map(PreviousValue::Read));
+                found.push(kv);
             }
             if sum >= bytes.max(1) {
                 break;

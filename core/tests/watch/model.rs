@@ -82,6 +82,7 @@ impl Run {
             stalled_responses: 5,
             slice_events: up_to(8),
             slice_bytes: up_to(60),
+            large_bytes: usize::MAX,
             slice_matches: 6,
             fragment_bytes: up_to(120),
             progress_interval: INTERVAL,
@@ -123,7 +124,7 @@ impl Run {
     fn expected_event(&self, watch: &ModelWatch, event: &Event) -> WatchEvent {
         let before = || self.view.at(&event.key, Revision(event.id.main.0 - 1)).unwrap_or_default();
         let prev_kv = if watch.request.prev_kv { before() } else { None };
-        WatchEvent { kind: event.kind, kv: event.kv.clone().into_plain().unwrap(), prev_kv, unread_bytes: 0 }
+        WatchEvent { kind: event.kind, kv: event.kv.clone().into_plain().unwrap(), prev_kv }
     }
 
     /// Whether the limits make the hub wait for the stream. `self.streams` must not have this stream.

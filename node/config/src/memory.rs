@@ -1,8 +1,7 @@
 //! The memory budget of a member, and its division into shares.
 //!
 //! The budget bounds all memory that grows with requests of clients and messages of members, and all buffers
-//! and caches. It does not include the code and the index. The size of the index depends on the number of
-//! keys and versions.
+//! and caches. It does not include the code and the index, which gets the rest of the memory.
 
 #![expect(missing_docs, reason = "each share has its description in its value")]
 
@@ -100,6 +99,21 @@ impl MemoryBudget {
             Limit::Flag | Limit::Unknown => DEFAULT_MOST_BYTES,
         };
         Self { bytes: bytes.max(BUDGET_LEAST_BYTES), because }
+    }
+
+    /// The memory that the budget leaves to the index. The flag stands for half of the memory, as the default does,
+    /// because the real limit may be hidden from this process.
+    #[must_use]
+    pub fn index_bytes(&self) -> u64 {
+        let known = |limit| match limit {
+            Limit::Cgroup(bytes) | Limit::Machine(bytes) => bytes,
+            Limit::Flag | Limit::Unknown => u64::MAX,
+        };
+        let all_bytes = match self.because {
+            Limit::Flag => self.bytes.saturating_mul(DEFAULT_PART).min(known(limit(Path::new("/")))),
+            because => known(because),
+        };
+        all_bytes - self.bytes.min(all_bytes / DEFAULT_PART)
     }
 
     /// The size of a share in bytes.
@@ -217,6 +231,14 @@ mod tests {
             MemoryBudget::of_process(Some(5 << 30)),
             MemoryBudget { bytes: 5 << 30, because: Limit::Flag }
         );
+    }
+
+    #[test]
+    fn the_index_gets_the_memory_that_the_budget_leaves() {
+        let index_mib = |limit| MemoryBudget::within(limit).index_bytes() >> 20;
+        let limits = [Limit::Cgroup(512 << 20), Limit::Cgroup(100 << 20), Limit::Machine(8 << 30)];
+        assert_eq!(limits.map(index_mib), [256, 50, 6 << 10]);
+        assert_eq!(MemoryBudget::of_process(Some(64 << 20)).index_bytes(), 64 << 20);
     }
 
     #[test]

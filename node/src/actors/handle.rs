@@ -11,6 +11,7 @@ use super::{
     shared::Shared,
     watch::HubHandle,
 };
+use crate::storage::state::Unfinished;
 use crate::{clock::Clock, storage::state::FjallReader};
 use quorate_config::identity::added_member_id;
 use quorate_core::{
@@ -257,6 +258,23 @@ impl Backend for MemberHandle {
             None => finished.await,
         };
         finished.map(drop).map_err(|_| RequestError::Stopped)
+    }
+
+    async fn defragment(&self, context: Context) -> Result<(), RequestError> {
+        let _alone = self.shared.defragmenting.lock().await;
+        self.compacted_physically(self.current().compact_revision(), context).await?;
+        let (done, result) = oneshot::channel();
+        self.shared
+            .defragment
+            .borrow()
+            .as_ref()
+            .ok_or(RequestError::Stopped)?
+            .do_send(super::messages::Defragment(done));
+        result.await.map_err(|_| RequestError::Stopped)?.map_err(|reason| match reason {
+            Unfinished::NoSpace => RequestError::NoSpace,
+            Unfinished::StorageFailed => RequestError::StorageFailed,
+            Unfinished::Diverged => RequestError::Diverged,
+        })
     }
 }
 

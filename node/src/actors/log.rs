@@ -245,14 +245,20 @@ fn log_disk_alarm(active: bool, member: MemberId) {
 }
 
 fn log_shortage(shortage: Option<DiskShortage>) {
-    if let Some(DiskShortage { kind, free_bytes, needed_bytes }) = shortage {
+    if let Some(DiskShortage { is_memory: true, kind, free_bytes, needed_bytes }) = shortage {
+        tracing::warn!(
+            target: "quorate", free_bytes, needed_bytes,
+            "the memory for the index of keys is nearly full: this member {kind}; delete keys and compact, or \
+             give it more memory and raise --memory-budget-bytes if that is set"
+        );
+    } else if let Some(DiskShortage { kind, free_bytes, needed_bytes, .. }) = shortage {
         tracing::warn!(
             target: "quorate", free_bytes, needed_bytes,
             "the disk of the data directory or of --wal-dir is nearly full: this member {kind}; enlarge the disk, \
              or delete other files"
         );
     } else {
-        tracing::info!(target: "quorate", "the disk has room again");
+        tracing::info!(target: "quorate", "this member has room again");
     }
 }
 

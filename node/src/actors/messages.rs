@@ -1,6 +1,7 @@
 //! The actix messages of the actors. They are rare, so each is followed by a flush of its own. Frequent inputs
 //! come in batches, see [`super::queues`].
 
+use crate::storage::state::Defragmented;
 use actix::Message;
 use quorate_core::member::{ChunkRead, WalDone};
 
@@ -26,6 +27,11 @@ pub(super) struct LogRead(pub WalDone);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct SnapshotRead(pub ChunkRead);
+
+/// A client waits for a defragmentation.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct Defragment(pub Defragmented);
 
 /// A parked watch hub has work.
 #[derive(Debug, Message)]

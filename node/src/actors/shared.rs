@@ -59,6 +59,10 @@ pub struct Shared {
     /// The index of the v2 tree in the last published state. Separate from `view`, so that other changes do
     /// not wake its waiters.
     pub v2_index: watch::Sender<u64>,
+    /// `None` until the state half runs.
+    pub(super) defragment: watch::Sender<Option<actix::Recipient<super::messages::Defragment>>>,
+    /// Held during a defragmentation, because the next one would stop it.
+    pub(super) defragmenting: tokio::sync::Mutex<()>,
     pub streams: AtomicU64,
     /// Requests without a reply.
     pub pending_replies: PendingReplies,
@@ -89,6 +93,8 @@ impl Shared {
             configuration: watch::Sender::default(),
             removed: watch::Sender::new(false),
             compaction_finished: watch::Sender::new(Revision(0)),
+            defragment: watch::Sender::new(None),
+            defragmenting: tokio::sync::Mutex::default(),
             streams: AtomicU64::new(0),
             pending_replies: PendingReplies::default(),
             proposals_failed: Counter::default(),

@@ -2,7 +2,7 @@
 
 use super::{
     compactions::CompactionMetrics,
-    messages::{SnapshotRead, Wake},
+    messages::{Defragment, SnapshotRead, Wake},
     queues::{LogQueue, unbounded_batches},
     shared::Shared,
     snapshots::SnapshotMetrics,
@@ -58,6 +58,7 @@ impl StateActor {
     ) {
         Self::start_in_arbiter(&thread.handle(), |ctx| {
             ctx.add_stream(unbounded_batches(inputs));
+            parts.shared.defragment.send_replace(Some(ctx.address().recipient()));
             Self { parts, effects: Vec::new(), timer: Timer::default() }
         });
     }
@@ -150,6 +151,17 @@ impl Handler<Wake> for StateActor {
         self.step(StateInput::Wake);
         self.parts.compactions.on_slice(begun.elapsed(), self.parts.half.compaction_counts());
         self.flush(ctx);
+    }
+}
+
+impl Handler<Defragment> for StateActor {
+    type Result = ();
+
+    fn handle(&mut self, Defragment(done): Defragment, _: &mut Self::Context) {
+        match self.parts.half.thorough_cleaning() {
+            Some(cleaning) => self.parts.persister.defragment(cleaning, done),
+            None => drop(done.send(Err(crate::storage::state::Unfinished::Diverged))),
+        }
     }
 }
 

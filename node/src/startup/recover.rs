@@ -438,6 +438,7 @@ pub fn machine_limits(memory: MemoryBudget) -> MachineLimits {
         cleaning: CleaningLimits { garbage_bytes: file_bytes / 4, ..CleaningLimits::default() },
         cached_bytes: memory.of(RECENT_ROWS),
         unpersisted_bytes: memory.of(UNPERSISTED),
+        earlier_bytes: quorate_core::member::index_quota_bytes(memory.index_bytes()),
         feature_level: feature_level(),
         ..MachineLimits::default()
     }

@@ -75,6 +75,7 @@ pub(super) fn consensus(
 pub(super) fn halves(config: &Config) -> MemberSettings {
     MemberSettings {
         quota_bytes: config.quota_bytes,
+        index_bytes: config.memory.index_bytes(),
         request_timeout: request_timeout(config),
         retention: config.retention,
         sync: SyncLimits { entries: config.snapshot_count, ..SyncLimits::default() },

@@ -6,8 +6,12 @@
 //! deleting whole files: the [`cleaner`] first copies the rows that are still needed into the keyspace `parts`.
 
 mod cleaner;
+mod defragmentation;
+mod engine;
+mod filler;
 mod journal;
 mod mark;
+mod mending;
 mod metrics;
 mod parts;
 mod persister;
@@ -20,6 +24,7 @@ mod task;
 mod tests;
 mod writer;
 
+pub(crate) use defragmentation::{Defragmented, Unfinished};
 pub use mark::is_damaged as has_damaged_mark;
 pub use metrics::StoreMetrics;
 pub(crate) use persister::Persister;
@@ -35,13 +40,13 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use engine::{Inside, LsmError};
 use fjall::{
-    AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode,
-    compaction::{Fifo, Leveled},
+    CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode,
+    compaction::Leveled,
     config::{CompressionPolicy, FilterPolicy, PartitioningPolicy, PinningPolicy},
 };
 use journal::JournalCheck;
-use lsm_tree::compaction::MoveDown;
 use mark::{Mark, MarkFile};
 use parts::FileLists;
 use quorate_config::memory::{BLOCK_CACHE, MEMTABLE, MemoryBudget, Share, VALUE_MEMTABLE};
@@ -59,10 +64,9 @@ use tables::Unchecked;
 
 /// Each memtable becomes a file, which fjall syncs as a whole. The log waits for the disk meanwhile.
 const MEMTABLE_BYTES_MAX: u64 = 8 << 20;
-/// fjall compares all files of the first level with each other whenever it adds one. So they are moved to the
-/// last level, which rewrites nothing, once there are this many.
-const FIRST_LEVEL_FILES_MAX: usize = 64;
-const LAST_LEVEL: u8 = 6;
+/// Writes wait while a keyspace has this many full memtables. fjall's own limit is higher, and does not count
+/// the growth of a full memtable while its thread is busy.
+const FULL_MEMTABLES_MAX: usize = 2;
 /// A keyspace of values with more than this size is compared with its checksums only after the start.
 const CHECKED_AT_START_BYTES: u64 = 64 << 20;
 /// An empty file. It exists if the state half has stopped the member; the next start then checks everything.
@@ -112,12 +116,6 @@ impl From<fjall::Error> for StateError {
     }
 }
 
-impl From<lsm_tree::Error> for StateError {
-    fn from(error: lsm_tree::Error) -> Self {
-        fjall::Error::from(error).into()
-    }
-}
-
 impl From<StateError> for ReadFailed {
     fn from(error: StateError) -> Self {
         match error {
@@ -164,7 +162,7 @@ impl Keyspaces {
         // the top of its own index.
         let appended = || {
             KeyspaceCreateOptions::default()
-                .compaction_strategy(Arc::new(Fifo::new(u64::MAX, None)))
+                .compaction_strategy(engine::never_merged())
                 .data_block_compression_policy(CompressionPolicy::disabled())
                 .filter_policy(FilterPolicy::disabled())
                 .index_block_partitioning_policy(PartitioningPolicy::all(true))
@@ -180,7 +178,7 @@ impl Keyspaces {
             data_key,
         };
         // fjall syncs the content of a keyspace's directory, but not its entry in the parent directory.
-        sync_name(keyspaces.parts.path())?;
+        sync_name(Inside(&keyspaces.parts).path())?;
         Ok(keyspaces)
     }
 
@@ -200,7 +198,12 @@ impl Keyspaces {
 
     /// The numbers of the current lists of files of [`Self::appended`]. Each change increments a number.
     fn list_numbers(&self) -> [u64; 3] {
-        self.appended().map(|keyspace| keyspace.tree.current_version().id())
+        self.appended().map(|keyspace| Inside(keyspace).list_number())
+    }
+
+    /// The bytes that encryption adds to a value.
+    const fn sealing_bytes(&self) -> usize {
+        if self.data_key.is_some() { OVERHEAD_BYTES } else { 0 }
     }
 
     /// Encrypts a value. The encryption binds it to the key of its row.
@@ -254,12 +257,12 @@ fn created_memtable_bytes(keyspace: &Keyspace) -> u64 {
     keyspace.name().split_once('/').and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or(MEMTABLE_BYTES_MAX)
 }
 
-/// See [`FIRST_LEVEL_FILES_MAX`].
-fn move_files_down(keyspace: &Keyspace) -> fjall::Result<()> {
-    if keyspace.l0_table_count() >= FIRST_LEVEL_FILES_MAX {
-        keyspace.tree.compact(Arc::new(MoveDown(0, LAST_LEVEL)), 0)?;
-    }
-    Ok(())
+/// Whether the next write must wait for fjall's thread. Each write to a full memtable queues a request for that
+/// thread, which also sends requests to itself. With 1,000 requests in the queue, it would wait forever.
+fn awaits_flush(keyspace: &Keyspace) -> bool {
+    let inside = Inside(keyspace);
+    inside.full_memtables() >= FULL_MEMTABLES_MAX
+        || inside.memtable_bytes() > created_memtable_bytes(keyspace)
 }
 
 /// The open store. Only the persister writes to it.
@@ -278,6 +281,8 @@ pub struct StateStore {
     readers: Arc<()>,
     /// A description of the repairs when the store was opened.
     pub repaired: Option<String>,
+    /// Whether damaged files of values were replaced. A copy may lack rows then.
+    pub is_mended: bool,
 }
 
 impl fmt::Debug for StateStore {
@@ -290,11 +295,10 @@ impl fmt::Debug for StateStore {
 }
 
 fn open_database(path: &Path, memory: MemoryBudget, workers: usize) -> fjall::Result<Database> {
-    Database::builder(path)
+    engine::with_workers(Database::builder(path), workers)
         .cache_size(memory.of(BLOCK_CACHE) as u64)
         .max_journaling_size(JOURNAL_BYTES)
         .journal_compression(CompressionType::None)
-        .worker_threads_unchecked(workers)
         .max_cached_files(Some(Descriptors::of_process().for_tables()))
         .open()
 }
@@ -327,7 +331,7 @@ impl StateStore {
         fs::create_dir_all(path).map_err(failed("create", path))?;
         strays::move_aside(path)?;
         let mut marks = MarkFile::open(path).map_err(failed("open the sync mark in", path))?;
-        let (mut repaired, mut unchecked) = (None, Vec::new());
+        let (mut repaired, mut unchecked, mut damaged) = (None, Vec::new(), Vec::new());
         let is_suspect = path.join(SUSPECT).exists();
         let found = version(path)?;
         // fjall reports a newer format like damage. Zero remains after a power failure during the first
@@ -347,8 +351,9 @@ impl StateStore {
         }
         if found.as_deref() == Some(FORMAT) {
             create_lock_file(path)?;
-            let checked_bytes = if is_suspect { u64::MAX } else { CHECKED_AT_START_BYTES };
-            unchecked = tables::check_at_start(path, checked_bytes)?;
+            let checked_bytes =
+                if is_suspect || workers == NO_WORKERS { u64::MAX } else { CHECKED_AT_START_BYTES };
+            (unchecked, damaged) = tables::check_at_start(path, checked_bytes)?;
             match journal::inspect(path, &marks.mark()).map_err(failed("read the journals of", path))? {
                 JournalCheck::Intact => {}
                 JournalCheck::Damaged(what) => return Err(StateError::Lost(what)),
@@ -375,6 +380,7 @@ impl StateStore {
                 return Err(StateError::Failed(format!("{} is in use by another process", path.display())));
             }
             Err(error) if is_damage(&error) => {
+                let path = damaged.first().map_or(path, PathBuf::as_path);
                 return Err(StateError::Lost(format!("cannot open {}: {error}", path.display())));
             }
             Err(error) => {
@@ -398,9 +404,18 @@ impl StateStore {
             is_suspect,
             readers: Arc::default(),
             repaired,
+            is_mended: !damaged.is_empty(),
         };
         // All data that was found is now on stable storage.
         store.mark_synced()?;
+        if let Some(first) = damaged.first() {
+            store.mend(&damaged, workers == NO_WORKERS)?;
+            store.mark_synced()?;
+            // The file may have been that of another store, and rows outside its range may be missing.
+            store.is_suspect = true;
+            let what = format!("replaced {} by its intact rows, because it was damaged", first.display());
+            store.repaired = Some(store.repaired.into_iter().chain([what]).collect::<Vec<_>>().join("; "));
+        }
         Ok(store)
     }
 
@@ -449,7 +464,7 @@ impl StateStore {
         let mark = Mark {
             journal: end.0,
             offset: end.1,
-            seqno: self.database.seqno().saturating_sub(1),
+            seqno: engine::next_seqno(&self.database).saturating_sub(1),
             truncated_after: None,
             lists: self.keyspaces.list_numbers(),
             ..last
@@ -486,11 +501,11 @@ fn explain(path: &Path, error: &StateError, free_bytes: Option<u64>) -> String {
 /// fjall prints its errors as Rust code.
 fn describe(error: &fjall::Error) -> String {
     match error {
-        fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => error.to_string(),
-        fjall::Error::Storage(fjall::LsmError::ChecksumMismatch { .. }) => {
+        fjall::Error::Io(error) | fjall::Error::Storage(LsmError::Io(error)) => error.to_string(),
+        fjall::Error::Storage(LsmError::ChecksumMismatch { .. }) => {
             "a block is damaged (checksum mismatch)".to_owned()
         }
-        fjall::Error::Storage(fjall::LsmError::InvalidHeader(_) | fjall::LsmError::InvalidTag(_)) => {
+        fjall::Error::Storage(LsmError::InvalidHeader(_) | LsmError::InvalidTag(_)) => {
             "a block is damaged (invalid format)".to_owned()
         }
         error => error.to_string(),
@@ -501,7 +516,7 @@ fn describe(error: &fjall::Error) -> String {
 /// descriptors, too little memory or a failing device, do not.
 fn is_damage(error: &fjall::Error) -> bool {
     match error {
-        fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => {
+        fjall::Error::Io(error) | fjall::Error::Storage(LsmError::Io(error)) => {
             matches!(
                 error.kind(),
                 io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData
@@ -539,7 +554,7 @@ fn check_tables(keyspaces: &Keyspaces, mark: &Mark) -> Result<(), StateError> {
         keyspaces.appended().into_iter().zip(keyspaces.list_numbers()).zip(mark.lists)
     {
         if found < synced {
-            let path = keyspace.path().display();
+            let path = Inside(keyspace).path().display();
             return Err(StateError::Lost(format!(
                 "{path} has the list of tables {found}, but list {synced} was synced"
             )));
@@ -548,10 +563,8 @@ fn check_tables(keyspaces: &Keyspaces, mark: &Mark) -> Result<(), StateError> {
     // A table that contains a truncated batch proves that the batch had been synced, and that its rows in other
     // tables are lost.
     let Some(truncated_after) = mark.truncated_after else { return Ok(()) };
-    for keyspace in [&keyspaces.meta, &keyspaces.index_log, &keyspaces.revisions] {
-        if let Some(seqno) =
-            keyspace.tree.get_highest_persisted_seqno().filter(|seqno| *seqno > truncated_after)
-        {
+    for keyspace in [&keyspaces.meta, &keyspaces.index_log, &keyspaces.revisions].map(Inside) {
+        if let Some(seqno) = keyspace.stored_seqno().filter(|seqno| *seqno > truncated_after) {
             let path = keyspace.path().display();
             return Err(StateError::Lost(format!(
                 "{path} contains batch {seqno}, but the journals end at batch {truncated_after}"

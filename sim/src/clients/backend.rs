@@ -111,6 +111,10 @@ impl Backend for SimBackend {
         Ok(())
     }
 
+    async fn defragment(&self, _: Context) -> Answer<()> {
+        unreachable!("no client defragments")
+    }
+
     fn peers(&self) -> Peers {
         unreachable!("no client reads statistics")
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_checker::history::{Outcome, Refused, Request, Response, SortOrder, SortTarget};
 use quorate_messages::{self as wire, revision_of};
-use quorate_web::proto::{encoded::RangeStreamResponse, etcdserverpb as pb};
+use quorate_web::proto::etcdserverpb as pb;
 
 /// A client pauses only after this many frames of a response, so that a long one does not time out.
 const PAUSES_MAX: usize = 8;
@@ -47,7 +47,8 @@ pub async fn call(channel: Channel, request: Request, options: CallOptions) -> O
         }
     }
     if method == RANGE_STREAM {
-        messages = messages.into_iter().map(|of| decode::<RangeStreamResponse>(of).range_response).collect();
+        let chunk = |of| decode::<pb::RangeStreamResponse>(of).range_response.unwrap_or_default();
+        messages = messages.into_iter().map(|of| chunk(of).encode_to_vec().into()).collect();
     }
     // Protobuf merges concatenated messages.
     Outcome::Ok { response: response(&request, messages.concat::<u8>().into()) }

@@ -68,7 +68,7 @@ impl Parameters {
         let (heartbeat, election) = *rng.pick(&[(100, 1_000), (100, 1_000), (50, 500), (40, 400)]);
         let tiny = schedule.faults.iter().any(|item| item.fault == Fault::Tiny);
         let mut limits = consensus_limits(&mut rng, &mut state_rng);
-        let mut hub = hub_limits(&mut rng);
+        let mut hub = hub_limits(&mut rng, apart(45));
         let mut machine = machine_limits(&mut rng, &mut state_rng, apart(30));
         let wal = WalSettings {
             segment_bytes: rng.between(32 << 10, 256 << 10),
@@ -77,6 +77,7 @@ impl Parameters {
         let batch = batch_limits(&mut rng, apart(1));
         let mut member = MemberSettings {
             quota_bytes: None,
+            index_bytes: u64::MAX,
             // Sometimes shorter than a client waits, never shorter than an apply may take.
             request_timeout: Duration::from_millis(rng.between(4_000, 7_000)),
             disk_failure_grace: Duration::from_millis(rng.between(0, 20)),
@@ -243,7 +244,7 @@ fn consensus_limits(rng: &mut Rng, state_rng: &mut Rng) -> Limits {
     }
 }
 
-fn hub_limits(rng: &mut Rng) -> HubLimits {
+fn hub_limits(rng: &mut Rng, mut large_rng: Rng) -> HubLimits {
     let roomy = HubLimits::default();
     HubLimits {
         stream_bytes: roomy.stream_bytes,
@@ -256,6 +257,7 @@ fn hub_limits(rng: &mut Rng) -> HubLimits {
         stalled_responses: roomy.stalled_responses,
         slice_events: roomy.slice_events,
         slice_bytes: roomy.slice_bytes,
+        large_bytes: *large_rng.pick(&[100, 500, roomy.large_bytes]),
         slice_matches: roomy.slice_matches,
         fragment_bytes: roomy.fragment_bytes,
         progress_interval: Duration::from_millis(rng.between(1_000, 8_000)),
@@ -277,6 +279,8 @@ fn machine_limits(rng: &mut Rng, state_rng: &mut Rng, mut store_rng: Rng) -> Mac
             part_bytes: store_rng.between(1 << 10, 32 << 10),
         },
         reply_bytes: *store_rng.pick(&[0, 100, roomy.reply_bytes]),
+        tombstone_bytes: *store_rng.pick(&[0, 300, roomy.tombstone_bytes]),
+        earlier_bytes: roomy.earlier_bytes,
         digest_entries: state_rng.between(4, 64),
         feature_level: FeatureLevel::NEWEST,
     }

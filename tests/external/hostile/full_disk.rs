@@ -181,3 +181,43 @@ async fn a_member_starts_and_serves_on_a_disk_of_96_mib() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn a_member_that_is_short_of_room_ends_a_slow_read_of_a_compacted_state() -> Result<()> {
+    let mut fixture = Fixture::prepare(1, &[])?;
+    let (disk, folder) = small_disk(&mut fixture, 0, ROOMY)?;
+    fixture.start_unharmed(0).await?;
+    let (client, keys) = (fixture.reconnected(), (0..20).map(|number| format!("large {number}")));
+    for key in keys.clone() {
+        client.put(PutRequest { value: vec![0; MIB].into(), ..message::put(&key, "") }).await?;
+    }
+    let keep = keys.map(|key| message::op(PutRequest { ignore_value: true, ..message::put(&key, "") }));
+    let keep = message::all(Vec::from_iter(keep));
+    let mut ends = Vec::new();
+    for mebibytes in [ROOMY, 200] {
+        disk.resize(folder.as_ref(), mebibytes + 60)?;
+        let (mut stalled, _) = client.with_window(65_535).watch(message::watch("large", "largf")).await?;
+        client.txn(keep.clone()).await?;
+        // The hub has measured the revision once another watch has it.
+        let start_revision = client.revision().await?;
+        client
+            .watch(WatchCreateRequest { start_revision, ..message::watch("large 1", "") })
+            .await?
+            .0
+            .events(1)
+            .await?;
+        client.compact_physically(client.set("later", "").await?).await?;
+        if mebibytes < ROOMY {
+            let other = format!(
+                "fallocate -l $(($(df -B1 --output=avail {folder} | tail -1) - 140000000)) {folder}/other"
+            );
+            disk.run(&["sh", "-c", &other])?;
+        }
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        ends.push(
+            stalled.events(20).await.map(drop).map_err(|status| status.message().contains("too slowly")),
+        );
+    }
+    assert_eq!(ends, [Ok(()), Err(true)]);
+    fixture.check_unharmed(&[0]).await
+}

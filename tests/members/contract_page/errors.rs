@@ -55,6 +55,7 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
         Unhealthy: only_a_stopped_member_of_three_can_be_removed,
         Stopped: stopping_a_member_ends_its_watches_with_an_error,
         StorageFailed: every_request_error_has_its_code_and_text,
+        ReadTooSlowly: a_member_that_is_short_of_room_ends_a_slow_read_of_a_compacted_state every_request_error_has_its_code_and_text,
         Diverged: a_diverged_state_is_replaced every_request_error_has_its_code_and_text,
     };
     // Only `core` can name these two variants as values.

@@ -22,7 +22,6 @@ pub(crate) mod rpc_permit;
 pub(crate) mod timeout;
 pub(crate) mod watch;
 pub(crate) mod watch_memory;
-mod watch_slices;
 
 pub(crate) use methods::{data_routes, routes};
 pub use responses::ResponseBody;
@@ -30,4 +29,4 @@ pub use routes::Routes;
 
 /// Size of the prefix of a message: a flag for compression and the length (gRPC over HTTP/2,
 /// "Length-Prefixed-Message").
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;

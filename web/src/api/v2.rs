@@ -19,12 +19,12 @@ use crate::{
     backend::{Backend, Consistency},
     limits::permit::{ResponsePermit, WithPermit},
     observe::{
+        call_record::Step,
         load::{
             keys::{Keys, Outcome},
             prefix::Prefix,
         },
         metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
-        record::Record,
     },
     service::{Call, Service},
 };
@@ -89,9 +89,10 @@ async fn serve<B: Backend>(
     match operation {
         Operation::Read(read) => {
             let key = KeyPrefix::new(path.as_str().as_bytes());
-            let mut record = service.record(RequestKind::V2Read, key, call);
-            let read = get(service, &path, &read, access, &mut record).await;
-            let read = record.end(read);
+            let keys = Keys::One(Prefix::of_v2(path.or_slash()), 0);
+            let mut step = service.step(RequestKind::V2Read, key, call).with_keys(keys);
+            let read = get(service, &path, &read, access, &mut step).await;
+            let read = step.end(read, |_| Outcome::Read(0));
             let counters = &service.server.metrics().counters;
             if read.is_ok() { &counters.v2_reads } else { &counters.v2_reads_rejected }.add(access.recursive);
             read
@@ -138,14 +139,13 @@ async fn get<B: Backend>(
     path: &NodePath,
     read: &Read,
     access: Access,
-    record: &mut Record<'_>,
+    step: &mut Step<'_>,
 ) -> Result<HttpResponse, Error> {
-    let mut counting = service.count(Keys::One(Prefix::of_v2(path.or_slash()), 0), record.call);
     // The remaining time to live is computed with this member's clock.
     let show = |listing: Listing| response::listing(&listing, wall_ms(SystemTime::now()));
     let (index, WithPermit { response, permit }) =
-        read_node::<B, Bytes>(service, path, read, access, record, show).await?;
-    counting.end(Outcome::Read(response.len() as u64));
+        read_node::<B, Bytes>(service, path, read, access, step, show).await?;
+    step.count(Outcome::Read(response.len() as u64));
     let head = Headers::new(&service.backend.status(), index);
     Ok(head.response(StatusCode::OK).body(ResponseBody::new(response, permit)))
 }
@@ -156,15 +156,15 @@ async fn read_node<B: Backend, T: Send + 'static>(
     path: &NodePath,
     read: &Read,
     access: Access,
-    record: &mut Record<'_>,
+    step: &mut Step<'_>,
     show: fn(Listing) -> T,
 ) -> Result<(u64, WithPermit<T>), Error> {
-    let call = record.call;
+    let call = step.call;
     let consistency = if read.quorum { Consistency::Linearizable } else { Consistency::Serializable };
     let failed = |error: ApiError| from_api_error(service.server.counted(error, call.connection.as_ref()));
-    let view = service.recorded_view(consistency, record).await.map_err(failed)?;
+    let view = service.recorded_view(consistency, step).await.map_err(failed)?;
     // The revision of the v3 keys says nothing about the tree.
-    record.revision = None;
+    step.revision = None;
     auth::permitted(service, &view, call, path, access).await?;
     let bytes = view.v2_listing_bytes(path, read.recursive);
     let index = view.v2_index();

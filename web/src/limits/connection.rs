@@ -15,7 +15,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll},
 };
@@ -58,6 +58,7 @@ struct State {
     /// request.
     client: Mutex<Attachment>,
     accounts: [Account; POOLS],
+    is_stranger: AtomicBool,
     written_bytes: AtomicU64,
     /// Each open call has a clone.
     calls: Arc<()>,
@@ -76,6 +77,7 @@ impl Connection {
             origin,
             client: Mutex::new(limits.clients.connect(ClientId::Address(address), &calls)),
             accounts: Default::default(),
+            is_stranger: AtomicBool::new(false),
             written_bytes: AtomicU64::new(0),
             calls,
             limits: Arc::clone(limits),
@@ -189,7 +191,23 @@ impl Connection {
         let mut attachment = self.0.client.lock().unwrap_or_else(PoisonError::into_inner);
         if attachment.client.id != ClientId::User(user) {
             *attachment = self.0.limits.clients.connect(ClientId::User(user), &self.0.calls);
+            self.set_stranger(false);
         }
+    }
+
+    /// Whether a request of the connection was authenticated.
+    pub(crate) fn has_user(&self) -> bool {
+        matches!(self.client_id(), ClientId::User(_))
+    }
+
+    /// Whether the connection has called the v3 API while that required a login, and has never shown one.
+    #[must_use]
+    pub fn is_stranger(&self) -> bool {
+        self.0.is_stranger.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_stranger(&self, is_stranger: bool) {
+        self.0.is_stranger.store(is_stranger, Ordering::Relaxed);
     }
 
     pub(crate) fn client(&self) -> Arc<Client> {
@@ -197,7 +215,7 @@ impl Connection {
     }
 
     pub(crate) fn client_id(&self) -> ClientId {
-        self.client().id
+        self.0.client.lock().unwrap_or_else(PoisonError::into_inner).client.id
     }
 
     pub(super) fn accounts(&self) -> &[Account; POOLS] {

@@ -18,6 +18,8 @@ use tokio::sync::{Mutex, Notify};
 
 /// A client gets more while it holds less than this multiple of what is free.
 const CLIENT_FACTOR: usize = 3;
+/// All strangers together get 1/N of the memory for calls and requests, where N is this number.
+pub(crate) const STRANGERS_PART: usize = 8;
 /// A line is stuck once its first place has waited this long, until it is empty. Then a client that makes no
 /// progress for as long loses what it holds.
 pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(2);
@@ -76,6 +78,14 @@ pub(super) struct Account {
     is_stuck: AtomicBool,
 }
 
+/// The most that an account may hold.
+#[derive(Clone, Copy)]
+enum Share {
+    TimesFree(usize),
+    /// 1/N of the pool, where N is this number.
+    Part(usize),
+}
+
 /// The reservations that wait for one pool.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
@@ -90,29 +100,47 @@ pub(crate) struct Reservation {
     limits: Arc<Limits>,
     pool: Pool,
     owner: Option<(Connection, Arc<Client>)>,
+    /// Whether it counts in the part of strangers, too.
+    is_limited: bool,
     amount: usize,
 }
 
 impl Limits {
     pub fn claim(self: &Arc<Self>, pool: Pool, connection: Option<&Connection>) -> Reservation {
         let owner = connection.map(|connection| (connection.clone(), connection.client()));
-        Reservation { limits: Arc::clone(self), pool, owner, amount: 0 }
+        // The other pools are used only after a login, or for it.
+        let is_limited =
+            matches!(pool, Pool::Calls | Pool::Requests) && connection.is_some_and(Connection::is_stranger);
+        Reservation { limits: Arc::clone(self), pool, owner, is_limited, amount: 0 }
     }
 }
 
 impl Reservation {
-    /// The accounts of the connection, the client and the process, each with its factor.
-    fn accounts(&self) -> impl DoubleEndedIterator<Item = (&Account, usize)> {
+    /// The accounts of the connection, the client, all strangers and the process.
+    fn accounts(&self) -> impl Iterator<Item = (&Account, Share)> {
         let (pool, owner) = (self.pool as usize, self.owner.as_ref());
-        let of_connection = owner.map(|(connection, _)| (&connection.accounts()[pool], 1));
-        let of_client = owner.map(|(_, client)| (&client.accounts[pool], CLIENT_FACTOR));
-        of_connection.into_iter().chain(of_client).chain([(&self.limits.accounts[pool], usize::MAX)])
+        let of_connection = owner.map(|(connection, _)| (&connection.accounts()[pool], Share::TimesFree(1)));
+        let of_client = owner.map(|(_, client)| (&client.accounts[pool], Share::TimesFree(CLIENT_FACTOR)));
+        let of_strangers =
+            self.is_limited.then(|| (&self.limits.strangers[pool], Share::Part(STRANGERS_PART)));
+        let of_process = (&self.limits.accounts[pool], Share::Part(1));
+        of_connection.into_iter().chain(of_client).chain(of_strangers).chain([of_process])
     }
 
-    fn room_in(&self, (account, factor): (&Account, usize)) -> usize {
+    /// All accounts but that of the connection.
+    fn shared_accounts(&self) -> impl Iterator<Item = (&Account, Share)> {
+        self.accounts().skip(self.owner.is_some().into())
+    }
+
+    fn room_in(&self, (account, share): (&Account, Share)) -> usize {
         let held = self.limits.accounts[self.pool as usize].held.load(SeqCst);
-        let free = self.limits.capacity(self.pool).saturating_sub(held);
-        free.saturating_mul(factor).saturating_sub(account.held.load(SeqCst)).min(free)
+        let capacity = self.limits.capacity(self.pool);
+        let free = capacity.saturating_sub(held);
+        let most = match share {
+            Share::TimesFree(factor) => free.saturating_mul(factor),
+            Share::Part(part) => capacity / part,
+        };
+        most.saturating_sub(account.held.load(SeqCst)).min(free)
     }
 
     /// How far the owner is from having to wait.
@@ -121,7 +149,7 @@ impl Reservation {
     }
 
     pub fn client_has_room(&self, more_than: usize) -> bool {
-        self.accounts().rev().take(2).all(|account| self.room_in(account) > more_than)
+        self.shared_accounts().all(|account| self.room_in(account) > more_than)
     }
 
     pub fn connection(&self) -> Option<&Connection> {
@@ -206,7 +234,7 @@ impl Reservation {
     }
 
     fn empty(&self) -> Self {
-        Self { limits: Arc::clone(&self.limits), pool: self.pool, owner: self.owner.clone(), amount: 0 }
+        Self { limits: Arc::clone(&self.limits), owner: self.owner.clone(), amount: 0, ..*self }
     }
 
     /// The time that the owner has to make progress: `longest`, or less if other connections are stuck.
@@ -217,7 +245,7 @@ impl Reservation {
         async move {
             loop {
                 sleep_until(end.min(timer_now() + STUCK_AFTER)).await;
-                if timer_now() >= end || this.accounts().rev().take(2).any(|(account, _)| is_stuck(account)) {
+                if timer_now() >= end || this.shared_accounts().any(|(account, _)| is_stuck(account)) {
                     return;
                 }
             }

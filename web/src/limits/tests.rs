@@ -1,8 +1,9 @@
 use super::{connection::Origin, pool::*, *};
 use crate::observe::metrics::counters::Traffic;
 use futures::{FutureExt as _, future::join_all};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::{sync::Mutex, time::Duration};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -60,47 +61,41 @@ async fn patience_ends_early_only_if_another_connection_is_stuck() {
     assert!(tokio::join!(ends_early(&stalled), moved).0, "the line has moved, but is not empty");
 }
 
-/// Seconds for 2,000 pieces of 10 ms, while a small request suffers after every `period` of them.
-async fn bulk_seconds(writers: u32, period: u32, paced_for: Duration) -> u64 {
-    let (limits, begun, done) = (limits(), Instant::now(), std::cell::Cell::new(0));
-    let write = async |_| {
-        for _ in 0..2_000 / writers {
-            let _turn = limits.turn((Pool::LargeWrites, LARGE_WRITES_BYTES), None, begun + paced_for).await;
-            sleep(Duration::from_millis(10)).await;
-            if done.replace(done.get() + 1) % period == 0 {
-                limits.observe_small(true, Duration::from_millis(10));
-            }
-        }
+#[tokio::test]
+async fn bulk_work_runs_on_half_of_the_processors() {
+    let limits = Arc::new(Limits { processors: 4, ..Limits::new(Arc::default()) });
+    let counts = Arc::new([AtomicUsize::new(0), AtomicUsize::new(0)]);
+    let work = |_| {
+        let counts = Arc::clone(&counts);
+        let slice = async move {
+            let [running, most] = &*counts;
+            most.fetch_max(running.fetch_add(1, SeqCst) + 1, SeqCst);
+            std::thread::sleep(Duration::from_millis(20));
+            running.fetch_sub(1, SeqCst);
+        };
+        Arc::clone(&limits).in_turns(None, 0, slice.boxed())
     };
-    join_all((0..writers).map(write)).await;
-    begun.elapsed().as_secs()
+    join_all((0..20).map(work)).await;
+    assert_eq!(counts[1].load(SeqCst), 2);
 }
 
-#[tokio::test(start_paused = true)]
-async fn bulk_work_pauses_only_while_many_small_requests_suffer() {
-    assert_eq!(bulk_seconds(20, 50, HOUR).await, 20);
-    assert_eq!(bulk_seconds(1, 1, HOUR).await, 20);
-    assert!((280..=300).contains(&bulk_seconds(20, 1, HOUR).await));
-    assert!((22..=23).contains(&bulk_seconds(20, 1, Duration::from_secs(4)).await));
-}
-
-#[tokio::test(start_paused = true)]
-async fn paced_writes_run_one_by_one_before_their_pacing_ends() {
-    let (limits, until) = (limits(), Instant::now() + Duration::from_secs(1));
-    let _bulk = limits.turn((Pool::Turns, 1), None, until).await;
-    (0..20).for_each(|_| limits.observe_small(true, HOUR));
-    let write = async |_| {
-        let _turn = limits.turn((Pool::LargeWrites, 1), None, until).await;
-        assert!(Instant::now() < until);
-        sleep(Duration::from_millis(10)).await;
+#[test]
+fn strangers_share_one_small_part_but_take_turns_for_logins() {
+    let limits = limits();
+    let strangers = Vec::from_iter((1..50).map(|host| connect(&limits, host)));
+    strangers.iter().for_each(|stranger| stranger.set_stranger(true));
+    let take_all = |pool| {
+        let calls = strangers.iter().map(|stranger| limits.claim(pool, Some(stranger)));
+        let taken = Vec::from_iter(calls.filter_map(|call| call.or_reject(limits.capacity(pool) / 64).ok()));
+        (taken.len(), limits.claim(pool, Some(&connect(&limits, 99))).room() * 64 / limits.capacity(pool))
     };
-    join_all((0..20).map(write)).await;
+    assert_eq!([Pool::Calls, Pool::Requests, Pool::Logins].map(take_all), [(8, 56), (8, 56), (49, 15)]);
 }
 
 #[tokio::test]
 async fn endless_work_takes_turns_and_ends_when_its_caller_leaves() {
     let (limits, (alive, mut all_ended)) = (limits(), tokio::sync::mpsc::channel::<()>(1));
-    let run = |work| Arc::clone(&limits).in_turns(None, (0..0, Instant::now()), work);
+    let run = |work| Arc::clone(&limits).in_turns(None, u64::MAX, work);
     let endless = |alive| {
         std::future::poll_fn(move |context| {
             let _ = &alive;

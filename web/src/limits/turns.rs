@@ -1,13 +1,15 @@
 //! Runs long work on other threads than the workers, one slice in each turn.
 
 use super::{Limits, connection::Connection, pool::Pool, spawned};
-use crate::runtime::{spawn_blocking, timer_now};
+use crate::runtime::spawn_blocking;
 use std::{
-    ops::Range,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, Wake, Waker},
 };
-use tokio::{sync::Notify, time::Instant};
+use tokio::sync::Notify;
+
+/// A slice of bulk work takes this many turns. A processor has two, so bulk work gets half of the processors.
+const BULK_TURNS: usize = 4;
 
 struct Woken(Notify);
 
@@ -18,19 +20,24 @@ impl Wake for Woken {
 }
 
 impl Limits {
-    /// Each poll of `work` is a slice. Those with a number in `paced` are paced until `paced_until`. If the
+    /// Whether long work uses less than half of its turns.
+    pub fn has_idle_turns(&self) -> bool {
+        self.accounts[Pool::Turns as usize].held.load(Relaxed) < self.capacity(Pool::Turns) / 2
+    }
+
+    /// Each poll of `work` is a slice. Those from the number `first_bulk` on are bulk work. If the
     /// caller leaves, the work is dropped after its current slice, and only then returns the memory that it owns.
     pub fn in_turns<T: Send + 'static>(
         self: Arc<Self>,
         connection: Option<Connection>,
-        (paced, paced_until): (Range<u64>, Instant),
+        first_bulk: u64,
         mut work: futures::future::BoxFuture<'static, T>,
     ) -> impl Future<Output = T> + Send {
         spawned(Box::pin(async move {
             let (woken, mut number) = (Arc::new(Woken(Notify::new())), 0);
             loop {
-                let paced_until = if paced.contains(&number) { paced_until } else { timer_now() };
-                let turn = self.turn((Pool::Turns, 1), connection.as_ref(), paced_until).await;
+                let turns = if number < first_bulk { 1 } else { BULK_TURNS };
+                let turn = self.claim(Pool::Turns, connection.as_ref()).wait_for(turns).await;
                 let waker = Waker::from(Arc::clone(&woken));
                 let slice = spawn_blocking(move || {
                     let _turn = turn;

@@ -1,5 +1,9 @@
 //! The record of one call, over gRPC or HTTP/1.1. The call only notes facts in it. At its end, the metrics of
-//! gRPC, the audit log and the spans read them.
+//! gRPC, the audit log and the spans read them. Each read or write of the call is a [`Step`].
+
+mod step;
+
+pub(crate) use step::Step;
 
 use crate::{
     api_error::ApiError,

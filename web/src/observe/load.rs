@@ -65,27 +65,6 @@ pub(crate) struct Sender {
     address: Option<IpAddr>,
 }
 
-/// A running request. If it is dropped before [`Self::end`], the request is counted without bytes.
-pub(crate) struct Counting<'a> {
-    load: Option<&'a Load>,
-    sender: Sender,
-    keys: Keys,
-}
-
-impl Counting<'_> {
-    pub fn end(&mut self, outcome: Outcome<'_>) {
-        if let Some(load) = self.load.take() {
-            load.count(runtime::now().duration_since(load.started), self.sender, &self.keys, outcome);
-        }
-    }
-}
-
-impl Drop for Counting<'_> {
-    fn drop(&mut self) {
-        self.end(Outcome::Failed);
-    }
-}
-
 impl Default for Load {
     fn default() -> Self {
         let shards = (0..SHARDS).map(|_| Shard::default()).collect();
@@ -94,8 +73,8 @@ impl Default for Load {
 }
 
 impl Load {
-    pub fn begin(&self, sender: Sender, keys: Keys) -> Counting<'_> {
-        Counting { load: Some(self), sender, keys }
+    pub fn add(&self, sender: Sender, keys: &Keys, outcome: Outcome<'_>) {
+        self.count(runtime::now().duration_since(self.started), sender, keys, outcome);
     }
 
     /// Not inlined, so that a profile shows its cost.

@@ -525,4 +525,8 @@ impl Backend for Local {
         assert!(self.current().compact_revision() >= revision, "the compaction was applied before");
         Ok(())
     }
+
+    async fn defragment(&self, _: Context) -> Result<(), RequestError> {
+        Ok(())
+    }
 }

@@ -1,10 +1,9 @@
 //! Long ranges, which the server streams.
 
+use crate::local::Local;
 use crate::transport::{Routes, grpc_routes};
-use crate::{local::Local, records::send};
-use actix_web::test::TestRequest;
 use bytes::Bytes;
-use futures::{FutureExt as _, StreamExt as _};
+use futures::StreamExt as _;
 use http_body_util::{BodyExt as _, Full};
 use prometheus_client::registry::Registry;
 use prost::Message as _;
@@ -152,54 +151,5 @@ async fn a_busy_member_gives_the_transport_fewer_frames_and_chunks() {
     let ((quiet, quiet_chunks), (busy, busy_chunks)) = (read(0).await, read(10).await);
     assert!(busy.concat() == quiet.concat(), "the responses differ");
     assert!(quiet.len() > 20 && quiet_chunks > 10, "{} frames, {quiet_chunks} chunks", quiet.len());
-    // The first frame is the length of the message.
-    assert_eq!((busy.len(), busy_chunks), (2, 2));
-}
-
-#[tokio::test]
-async fn only_a_very_long_list_is_paced_before_its_response_begins() {
-    thread_local! {
-        static NOW: Cell<Instant> = Cell::new(Instant::now());
-        static TICK: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-    }
-    let runtime = Runtime {
-        now: || NOW.replace(NOW.get() + TICK.get()),
-        // A task begins late, so that puts run while it holds its turn.
-        spawn: |task| drop(tokio::spawn(tokio::task::yield_now().then(|()| task))),
-        sleep: |_| Box::pin(std::future::pending()),
-    };
-    runtime.replace_tokio();
-    let (local, server) = (Local::new(), ServerContext::new(Options::default(), Registry::default()));
-    let kv = KvClient::new(grpc_routes(local.clone(), &server));
-    let put = async |key: String| {
-        let request = PutRequest { key: key.into(), value: vec![0; 1_600].into(), ..PutRequest::default() };
-        kv.clone().put(request).await.expect("put");
-    };
-    for number in 0..6_000 {
-        put(format!("key-{number}")).await;
-    }
-    // So far a put took no time, so now each put beside long work suffers.
-    TICK.set(Duration::from_micros(1));
-    let is_paced = async |request: RangeRequest| {
-        let lists = async {
-            for _ in 0..20 {
-                kv.clone().range_stream(request.clone()).await.expect("begun");
-            }
-        };
-        let puts = async {
-            loop {
-                put("other".into()).await;
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::select! { () = lists => {}, () = puts => {} }
-        let metrics = send(&local, &server, TestRequest::get().uri("/metrics")).await;
-        let delays = metrics
-            .lines()
-            .find_map(|line| line.strip_prefix(r#"quorate_requests_delayed_total{limit="pacing"} "#));
-        delays.is_some_and(|count| count != "0")
-    };
-    assert!(!is_paced(RangeRequest { keys_only: true, ..all() }).await);
-    assert!(!is_paced(RangeRequest { limit: 4_500, ..all() }).await);
-    assert!(is_paced(all()).await);
+    assert_eq!((busy.len(), busy_chunks), (1, 2));
 }

@@ -3,14 +3,10 @@
 use bytes::Bytes;
 use prost::Message;
 use quorate_web::proto::{
-    encoded,
-    etcdserverpb::{
-        self as pb, compare::TargetUnion, request_op::Request, response_op::Response,
-        watch_request::RequestUnion,
-    },
-    mvccpb::{Event, KeyValue},
+    etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request, watch_request::RequestUnion},
+    mvccpb::KeyValue,
 };
-use std::fmt::{Debug, Write as _};
+use std::fmt::Write as _;
 
 fn kv(key: &str) -> KeyValue {
     KeyValue {
@@ -23,133 +19,8 @@ fn kv(key: &str) -> KeyValue {
     }
 }
 
-fn encoded(kv: &KeyValue) -> Bytes {
-    kv.encode_to_vec().into()
-}
-
 fn header() -> Option<pb::ResponseHeader> {
     Some(pb::ResponseHeader { cluster_id: u64::MAX, member_id: 2, revision: 3, raft_term: 4 })
-}
-
-fn assert_same<R: Message + Default + PartialEq + Debug, P: Message + Default + PartialEq + Debug>(
-    raw: R,
-    message: P,
-) {
-    assert_eq!(raw.encode_to_vec(), message.encode_to_vec());
-    assert_eq!(P::decode(raw.encode_to_vec().as_slice()).expect("decodes"), message);
-    assert_eq!(R::decode(message.encode_to_vec().as_slice()).expect("decodes"), raw);
-}
-
-fn ranges(kvs: &[KeyValue]) -> (encoded::RangeResponse, pb::RangeResponse) {
-    let raw = encoded::RangeResponse {
-        header: header(),
-        kvs: kvs.iter().map(encoded).collect(),
-        more: true,
-        count: 7,
-    };
-    (raw, pb::RangeResponse { header: header(), kvs: kvs.to_vec(), more: true, count: 7 })
-}
-
-fn puts(prev_kv: Option<KeyValue>) -> (encoded::PutResponse, pb::PutResponse) {
-    (
-        encoded::PutResponse { header: header(), prev_kv: prev_kv.as_ref().map(encoded) },
-        pb::PutResponse { header: header(), prev_kv },
-    )
-}
-
-fn deletes(kvs: &[KeyValue]) -> (encoded::DeleteRangeResponse, pb::DeleteRangeResponse) {
-    let raw = encoded::DeleteRangeResponse {
-        header: header(),
-        deleted: 2,
-        prev_kvs: kvs.iter().map(encoded).collect(),
-    };
-    (raw, pb::DeleteRangeResponse { header: header(), deleted: 2, prev_kvs: kvs.to_vec() })
-}
-
-#[test]
-fn encoded_responses_equal_their_messages() {
-    let kvs = [kv("a"), KeyValue::default(), kv("b")];
-    for kvs in [&kvs[..], &kvs[..0]] {
-        let (raw, message) = ranges(kvs);
-        assert_same(raw.clone(), message.clone());
-        assert_same(
-            encoded::RangeStreamResponse { range_response: raw.encode_to_vec().into() },
-            pb::RangeStreamResponse { range_response: Some(message) },
-        );
-        let (raw, message) = deletes(kvs);
-        assert_same(raw, message);
-    }
-    for prev_kv in [None, Some(KeyValue::default()), Some(kv("a"))] {
-        let (raw, message) = puts(prev_kv);
-        assert_same(raw, message);
-    }
-}
-
-#[test]
-fn encoded_txn_responses_equal_their_message() {
-    let (raw_range, range) = ranges(&[kv("a")]);
-    let (raw_put, put) = puts(Some(kv("b")));
-    let (raw_delete, delete) = deletes(&[kv("c")]);
-    let raw_op = |response| encoded::ResponseOp { response: Some(response) };
-    let op = |response| pb::ResponseOp { response: Some(response) };
-    let raw_inner = encoded::TxnResponse {
-        header: None,
-        succeeded: false,
-        responses: vec![raw_op(encoded::Response::DeleteRange(raw_delete))],
-    };
-    let inner = pb::TxnResponse {
-        header: None,
-        succeeded: false,
-        responses: vec![op(Response::ResponseDeleteRange(delete))],
-    };
-    let raw_ops = vec![
-        raw_op(encoded::Response::Range(raw_range)),
-        raw_op(encoded::Response::Put(raw_put)),
-        raw_op(encoded::Response::Txn(raw_inner)),
-    ];
-    let ops = vec![
-        op(Response::ResponseRange(range)),
-        op(Response::ResponsePut(put)),
-        op(Response::ResponseTxn(inner)),
-    ];
-    assert_same(
-        encoded::TxnResponse { header: header(), succeeded: true, responses: raw_ops },
-        pb::TxnResponse { header: header(), succeeded: true, responses: ops },
-    );
-}
-
-#[test]
-fn encoded_watch_responses_equal_their_message() {
-    let deleted = KeyValue { key: Bytes::from_static(b"k"), mod_revision: 9, ..KeyValue::default() };
-    let raw_events = vec![
-        encoded::Event { r#type: 0, kv: Some(encoded(&kv("a"))), prev_kv: None },
-        encoded::Event { r#type: 1, kv: Some(encoded(&deleted)), prev_kv: Some(encoded(&kv("k"))) },
-    ];
-    let events = vec![
-        Event { r#type: 0, kv: Some(kv("a")), prev_kv: None },
-        Event { r#type: 1, kv: Some(deleted), prev_kv: Some(kv("k")) },
-    ];
-    let raw = encoded::WatchResponse {
-        header: header(),
-        watch_id: -1,
-        created: true,
-        canceled: true,
-        compact_revision: 5,
-        cancel_reason: "reason".into(),
-        fragment: true,
-        events: raw_events,
-    };
-    let message = pb::WatchResponse {
-        header: header(),
-        watch_id: -1,
-        created: true,
-        canceled: true,
-        compact_revision: 5,
-        cancel_reason: "reason".into(),
-        fragment: true,
-        events,
-    };
-    assert_same(raw, message);
 }
 
 /// Field numbers and types must never change, because clients have them compiled in.

@@ -41,6 +41,11 @@ impl Default for CleaningLimits {
 }
 
 impl CleaningLimits {
+    /// Tolerates no garbage.
+    pub(crate) const fn thorough(self) -> Self {
+        Self { garbage_bytes: 0, garbage_percent: 0, ..self }
+    }
+
     pub(crate) const fn urgent(self) -> Self {
         Self {
             garbage_bytes: self.garbage_bytes / URGENT_SHARE,
@@ -183,9 +188,9 @@ impl Cleaning {
         rewrites.iter_mut().for_each(|rewrite| rewrite.kept.sort_unstable());
     }
 
-    /// Visits each version that is in one of the parts, with the position of that part.
+    /// Visits each version whose row is in one of the parts, with the position of that part.
     fn visit(&self, parts: &[Part], mut visit: impl FnMut(usize, &Version)) {
-        for version in self.index.records().flat_map(|record| record.versions()) {
+        for version in self.index.records().flat_map(|record| record.versions()).filter(Version::has_row) {
             let at = parts.partition_point(|part| part.last < version.id);
             if parts.get(at).is_some_and(|part| part.first <= version.id) {
                 visit(at, &version);

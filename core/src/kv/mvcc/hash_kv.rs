@@ -161,16 +161,19 @@ mod tests {
     use super::*;
     use crate::kv::mvcc::scrub::hash_kv;
     use crate::kv::mvcc::{Meter, at_once};
+    use crate::kv::mvcc::{deletion::Deletion, store::KeyBounds};
     use crate::storage::compression::Value;
     use crate::testkit::MemoryStore;
-    use crate::types::LeaseId;
+    use crate::types::{KeyRange, LeaseId};
     use alloc::format;
+    use bytes::Bytes;
 
     fn change(store: &mut Store<MemoryStore>, key: i64) {
         let (id, key) = (first_of(store.revision.next()), format!("{key:04}"));
         if id.main.0 % 7 == 0 && store.index.get(key.as_bytes()).is_some_and(|record| record.live().is_some())
         {
-            store.delete(id, key.as_bytes());
+            let range = KeyRange { key: key.into(), end: Bytes::new() };
+            store.delete_all(id, &KeyBounds::of(&range), &mut Deletion::new(0), |_, _, _| {});
         } else {
             store.put(id, key.as_bytes(), Value::Plain(&id.main.0.to_le_bytes()), LeaseId(0));
         }

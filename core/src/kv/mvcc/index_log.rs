@@ -12,6 +12,7 @@
 //! together with the position of the checkpoint. A start reads these leaves, and adds all changes since the
 //! checkpoint's first row. Compactions are not recorded, because a start repeats the last one.
 
+use super::deletion::Piece;
 use super::index::{Index, LeafReader, LeafWriter, Size, Version};
 use super::revision_id::{after, first_of};
 use crate::storage::codec;
@@ -28,6 +29,8 @@ const ROW_VERSION: u8 = 1;
 /// The first byte of a row.
 const CHANGES: u8 = 0;
 const LEAVES: u8 = 1;
+/// A [`Piece`] takes the place of the changes of its keys.
+const PIECE: u8 = 2;
 /// A row ends with the change or leaf that reaches this size.
 const ROW_BYTES: usize = 256 << 10;
 /// A checkpoint is due when the backlog has this fraction of the last checkpoint's size. A start needs much
@@ -38,6 +41,7 @@ const BACKLOG_SHARE: u64 = 8;
 const LEAD_FACTOR: u64 = 32;
 const SMALL_ROW_SHARE: usize = 8;
 /// A version that a compaction has removed counts as this much backlog, because a start removes it again.
+/// So does a tombstone of a piece.
 const REMOVED_VERSION_BYTES: u64 = 16;
 /// A start reads a checkpoint in at most this many parts, which threads can share.
 const PARTS_MAX: u64 = 256;
@@ -89,6 +93,12 @@ impl IndexLog {
             // More changes of a large command follow.
             self.changes.reserve(ROW_BYTES + ROW_BYTES / 8);
         }
+    }
+
+    pub fn note_piece(&mut self, piece: &Piece, batch: &mut WriteBatch) {
+        self.flush(batch);
+        self.append(PIECE, &postcard::to_allocvec(piece).expect("serialising to memory"), batch);
+        self.note_removed(piece.keys.into());
     }
 
     pub const fn note_removed(&mut self, versions: u64) {
@@ -164,13 +174,11 @@ impl IndexLog {
         let (index, size) = leaves.finish();
         let last = RevisionId { main: index.marks().written.max(Revision(1)), sub: u32::MAX };
         let mut replay = Replay { index, size, last, imported, waiting: Vec::new() };
-        for changes in held {
-            log.backlog_bytes += changes.len() as u64;
-            replay.add(&changes)?;
+        for (kind, body) in held {
+            log.backlog_bytes += replay.add(kind, &body)?;
         }
         let read = read_rows(reader, &mut log.next_row, &[], |_, kind, body| {
-            log.backlog_bytes += body.len() as u64;
-            if kind == CHANGES { replay.add(body) } else { Ok(()) }
+            replay.add(kind, body).map(|bytes| log.backlog_bytes += bytes)
         });
         replay.flush()?;
         read?;
@@ -188,16 +196,16 @@ impl IndexLog {
 struct Part {
     leaves: LeafReader,
     leaf_bytes: u64,
-    /// The rows of changes between those of leaves.
-    changes: Vec<Vec<u8>>,
+    /// Kind and body of the rows between those of leaves.
+    changes: Vec<(u8, Vec<u8>)>,
 }
 
 impl Part {
     fn read<R: StateReader>(reader: &R, rows: &Range<u64>) -> Result<Self, ReadFailed> {
         let (mut part, mut next_row) = (Self::default(), rows.start);
         read_rows(reader, &mut next_row, &rows.end.to_be_bytes(), |row, kind, body| {
-            if kind == CHANGES {
-                part.changes.push(body.to_vec());
+            if kind != LEAVES {
+                part.changes.push((kind, body.to_vec()));
                 return Ok(());
             }
             part.leaf_bytes += body.len() as u64;
@@ -220,7 +228,9 @@ fn read_rows<R: StateReader>(
         *next_row += 1;
         read = match codec::split(&row, row.len()) {
             _ if key != number.to_be_bytes() => Err(damaged(number, "the row is missing")),
-            Ok((ROW_VERSION, [kind @ (CHANGES | LEAVES), body @ ..], _)) => visit(number, *kind, body),
+            Ok((ROW_VERSION, [kind @ (CHANGES | LEAVES | PIECE), body @ ..], _)) => {
+                visit(number, *kind, body)
+            }
             Ok(_) => Err(damaged(number, "unknown type of row")),
             Err(error) => Err(damaged(number, &format!("{error}"))),
         };
@@ -231,6 +241,10 @@ fn read_rows<R: StateReader>(
 
 fn damaged(row: u64, why: &str) -> ReadFailed {
     ReadFailed::Damaged(format!("row {row} of the index log: {why}"))
+}
+
+fn damaged_changes(why: String) -> ReadFailed {
+    ReadFailed::Damaged(String::from("the index log: ") + &why)
 }
 
 /// An index to which the stored changes are added.
@@ -253,44 +267,66 @@ struct Change<'a> {
 }
 
 impl Replay {
-    fn add(&mut self, changes: &[u8]) -> Result<(), ReadFailed> {
-        if self.waiting.len() + changes.len() > SORTED_BYTES_MAX {
+    /// Returns the backlog of the row.
+    fn add(&mut self, kind: u8, body: &[u8]) -> Result<u64, ReadFailed> {
+        if kind == PIECE || self.waiting.len() + body.len() > SORTED_BYTES_MAX {
             self.flush()?;
         }
-        self.waiting.extend_from_slice(changes);
+        match kind {
+            CHANGES => self.waiting.extend_from_slice(body),
+            PIECE => return self.add_piece(body).map_err(damaged_changes),
+            _ => {}
+        }
+        Ok(body.len() as u64)
+    }
+
+    fn add_piece(&mut self, body: &[u8]) -> Result<u64, String> {
+        let before = self.last;
+        let malformed = || format!("the deletion after {before} is malformed, or its keys are missing");
+        let piece: Piece = postcard::from_bytes(body).map_err(|_| malformed())?;
+        let last = piece.last().filter(|_| piece.first > before).ok_or_else(malformed)?;
+        self.advance_to(piece.first)?;
+        self.last = last;
+        let is_whole = piece.repeat(&mut self.index, &mut self.size);
+        is_whole.then(|| u64::from(piece.keys) * REMOVED_VERSION_BYTES).ok_or_else(malformed)
+    }
+
+    /// Checks that no change is missing before this one.
+    fn advance_to(&mut self, id: RevisionId) -> Result<(), String> {
+        let (last, imported) = (self.last, self.imported);
+        let follows = id == after(last) || id == first_of(last.main.next());
+        let may_miss = id.main <= imported || (last.main <= imported && id == first_of(imported.next()));
+        if !follows && !may_miss {
+            return Err(format!("changes between revisions {last} and {id} are missing"));
+        }
+        self.last = id;
         Ok(())
     }
 
     /// Adds the waiting changes to the index.
     fn flush(&mut self) -> Result<(), ReadFailed> {
-        let damaged = |why| ReadFailed::Damaged(format!("the index log: {why}"));
         let waiting = core::mem::take(&mut self.waiting);
         let (mut rest, mut changes) = (&waiting[..], Vec::new());
         while !rest.is_empty() {
-            changes.push(self.take_change(&mut rest).map_err(damaged)?);
+            changes.push(self.take_change(&mut rest).map_err(damaged_changes)?);
         }
         if changes.len() >= SORTED_CHANGES_MIN {
             // The changes of one key keep their order.
             changes.sort_by_key(|change| change.key);
         }
-        changes.into_iter().try_for_each(|change| self.push(change)).map_err(damaged)
+        changes.into_iter().try_for_each(|change| self.push(change)).map_err(damaged_changes)
     }
 
     /// Removes a change from the front of `changes`, and checks that none is missing before it.
     fn take_change<'a>(&mut self, changes: &mut &'a [u8]) -> Result<Change<'a>, String> {
-        let (last, imported) = (self.last, self.imported);
+        let last = self.last;
         let malformed = || format!("the change after {last} is malformed");
         let (key, version) = (take_string(changes).ok_or_else(malformed)?, *changes);
         let id =
             Version::unpack(changes).filter(|version| version.may_follow(None)).ok_or_else(malformed)?.id;
         let replaces = id <= last;
         if !replaces {
-            let follows = id == after(last) || id == first_of(last.main.next());
-            let may_miss = id.main <= imported || (last.main <= imported && id == first_of(imported.next()));
-            if !follows && !may_miss {
-                return Err(format!("changes between revisions {last} and {id} are missing"));
-            }
-            self.last = id;
+            self.advance_to(id)?;
         }
         Ok(Change { key, version, replaces })
     }

@@ -153,7 +153,7 @@ pub(super) fn without_value<'a>(request: &Range, fields: KeyValueRef<'a>) -> Key
 }
 
 /// The size of a key-value with its tag and length.
-pub(super) fn field_bytes(bytes: u64) -> u64 {
+pub(crate) fn field_bytes(bytes: u64) -> u64 {
     1 + varint_bytes(bytes) as u64 + bytes
 }
 

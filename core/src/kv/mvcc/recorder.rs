@@ -1,7 +1,11 @@
 //! Records the changes of a command: in the digest, in the index log, and as rows for the state store.
 
-use super::{hash::RunningHash, hash_kv::part_of, index_log::IndexLog, store::Written};
+use super::{
+    deletion::Stored, hash::RunningHash, hash_kv::part_of, index::Version, index_log::IndexLog, row::Row,
+    store::Written,
+};
 use crate::storage::{Table, WriteBatch, revision_key};
+use crate::types::RevisionId;
 use bytes::BytesMut;
 
 /// Number of row keys that share one allocation. Each of them keeps the whole allocation in memory.
@@ -17,15 +21,26 @@ pub(crate) struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
-    /// Makes room for many changes, and for the rows that follow them. Otherwise all would be copied.
-    pub fn reserve(&mut self, changes: u64) {
-        self.batch.rows.reserve(usize::try_from(changes + changes / 8).unwrap_or(0));
-    }
-
     pub fn add(&mut self, key: &[u8], (version, row): Written) {
         self.digest.bytes(&part_of(key, &version).to_le_bytes());
         self.index_log.note(key, &version, self.batch);
-        let row_key = revision_key(version.id);
+        self.add_row(version.id, row);
+    }
+
+    pub fn add_tombstone(&mut self, key: &[u8], version: Version, stored: Stored) {
+        match stored {
+            Stored::Alone(row) => return self.add(key, (version, row)),
+            Stored::InPiece => {}
+            Stored::EndOfPiece(piece, row) => {
+                self.index_log.note_piece(&piece, self.batch);
+                self.add_row(version.id, row);
+            }
+        }
+        self.digest.bytes(&part_of(key, &version).to_le_bytes());
+    }
+
+    fn add_row(&mut self, id: RevisionId, row: Row) {
+        let row_key = revision_key(id);
         if self.row_keys.capacity() < row_key.len() {
             *self.row_keys = BytesMut::with_capacity(SHARED_KEYS * row_key.len());
         }

@@ -1,12 +1,13 @@
 //! Stored key-values. They are kept as protobuf bytes of etcd's `mvccpb.KeyValue`, exactly as replies contain
 //! them, unless their value is compressed.
 
+use super::index::Version;
 use crate::storage::codec::varint_bytes;
 use crate::storage::compression::{Compressed, Value};
 use crate::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_number, put_varint, take_varint};
 use crate::types::{LeaseId, Revision};
 use alloc::vec::Vec;
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 
 /// One version of a key, decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -40,13 +41,12 @@ enum Stored {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Row(Bytes);
 
-/// Size of an allocation that rows share. Each of them keeps all of it in memory.
-const SHARED_BYTES_MAX: usize = 4 << 10;
-
 const KIND_PUT: u8 = 0;
 const KIND_DELETE: u8 = 1;
 /// A put whose field `value` has the compressed value.
 const KIND_COMPRESSED_PUT: u8 = 2;
+/// Has the first key of a [`super::deletion::Piece`], and the number of its keys as the version.
+const KIND_PIECE: u8 = 3;
 
 const KEY: u8 = bytes_tag(1);
 const CREATE_REVISION: u8 = number_tag(2);
@@ -121,6 +121,10 @@ impl Row {
         Self::of(KIND_DELETE, &KeyValueRef { key, modified, ..KeyValueRef::default() })
     }
 
+    pub fn piece(key: &[u8], modified: Revision, keys: u32) -> Self {
+        Self::of(KIND_PIECE, &KeyValueRef { key, modified, version: keys.into(), ..KeyValueRef::default() })
+    }
+
     fn of(kind: u8, fields: &KeyValueRef<'_>) -> Self {
         let mut out = Vec::with_capacity(1 + fields.encoded_len());
         out.push(kind);
@@ -128,21 +132,12 @@ impl Row {
         Self(out.into())
     }
 
-    /// Moves the row to `shared`. If that is full, allocates room for `rows` rows of this size.
-    pub fn move_to(self, shared: &mut BytesMut, rows: usize) -> Self {
-        if shared.capacity() < self.len() {
-            *shared = BytesMut::with_capacity(rows.saturating_mul(self.len()).min(SHARED_BYTES_MAX));
-        }
-        shared.extend_from_slice(&self.0);
-        Self(shared.split().freeze())
-    }
-
     /// Returns `None` if the bytes are not a valid row.
     pub fn parse(stored: Bytes) -> Option<Self> {
         let (kind, kv) = stored.split_first()?;
         let fields = decode_fields(kv)?;
         let is_valid = match *kind {
-            KIND_PUT | KIND_DELETE => true,
+            KIND_PUT | KIND_DELETE | KIND_PIECE => true,
             KIND_COMPRESSED_PUT => Compressed::parse(fields.value).is_some(),
             _ => false,
         };
@@ -151,6 +146,16 @@ impl Row {
 
     pub fn is_delete(&self) -> bool {
         self.0[0] == KIND_DELETE
+    }
+
+    /// The number of tombstones, if this is the row of a piece.
+    pub fn piece_keys(&self) -> Option<i64> {
+        (self.0[0] == KIND_PIECE).then(|| self.parts().0.version)
+    }
+
+    /// The length of the row of a version, unless that ends a piece.
+    pub const fn len_of(version: &Version) -> usize {
+        1 + (version.length - version.saved) as usize
     }
 
     pub fn into_stored(self) -> Bytes {

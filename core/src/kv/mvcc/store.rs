@@ -1,18 +1,19 @@
 //! The key-values at one instant: the index, the cached rows, and a reader of the state store for all other
 //! rows.
 
+use super::deletion::{Deletion, Stored};
 use super::index::{Index, KeyRecord, Size, Version};
 use super::revision_id::{after, first_of};
 use super::row::{KeyValueRef, Row};
 use super::tree::{Measure, Sum, Tree};
-use super::{EncodedKeyValue, Event, EventKind, OpCounts};
+use super::{Claim, EncodedKeyValue, Event, EventKind, OpCounts};
 use crate::command::ApplyError;
 use crate::kv::lease::table::{LeaseKeys, LeaseTable};
 use crate::storage::compression::Value;
 use crate::storage::{Direction, ReadFailed, StateReader, Table, parse_revision_key, revision_key};
 use crate::types::{KeyRange, LeaseId, Revision, RevisionId};
 use alloc::{format, vec::Vec};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use core::ops::ControlFlow;
 
 /// For at least this many rows of neighbouring revisions, one scan is cheaper than single reads.
@@ -22,9 +23,6 @@ const SCAN_FROM_ROWS: usize = 8;
 const SCAN_GAP_REVISIONS: i64 = 4;
 /// It ends if the rows in the gaps are larger than the wanted ones by more than this on average.
 const SCAN_GAP_BYTES: usize = 4 << 10;
-
-/// A delete adds this many rows to the cache in one step.
-const CACHED_AT_ONCE: usize = 1_024;
 
 impl Measure<RevisionId> for Row {
     fn measure(&self, _: &RevisionId) -> Sum {
@@ -55,6 +53,10 @@ pub(crate) struct Store<R: StateReader> {
     /// 0 for other states.
     pub imported_through: Revision,
     pub counts: OpCounts,
+    /// Bytes of the rows that puts with `ignore_value` have written since this process started.
+    pub kept_bytes: u64,
+    /// Replaced whenever `complete_from` rises.
+    pub claim: Claim,
 }
 
 /// A key with the version that a read found.
@@ -87,6 +89,8 @@ impl<R: StateReader> Store<R> {
             compact_revision: Revision(-1),
             imported_through: Revision(0),
             counts: OpCounts::default(),
+            kept_bytes: 0,
+            claim: Claim::default(),
         }
     }
 
@@ -117,28 +121,28 @@ impl<R: StateReader> Store<R> {
 
     /// Adds a version of `key`, attaches the key to `lease`, and detaches it from any previous lease.
     pub fn put(&mut self, id: RevisionId, key: &[u8], value: Value<'_>, lease: LeaseId) -> Written {
-        let (written, from) = self.add(id, key, |previous| {
+        self.advance_to(id);
+        let (written, from) = self.index.push(key, |previous| {
             let (create, version) =
                 previous.map_or((id.main, 1), |before| (before.create, before.number + 1));
             let fields = KeyValueRef { key, create, modified: id.main, version, value: &[], lease };
-            (Version::of(&fields, value, id.sub), Row::put(&fields, value))
+            let written = (Version::of(&fields, value, id.sub), Row::put(&fields, value));
+            (written.0, (written, previous.map(|previous| previous.lease)))
         });
+        self.size.push(key, from.is_some(), &written.0);
+        self.cached.append([(id, written.1.clone())]);
         self.leases.move_key(&self.index, key, from, lease);
         written
     }
 
-    /// Adds a tombstone to an existing key. If the key has a lease, the caller must remove that lease next.
-    pub fn delete(&mut self, id: RevisionId, key: &[u8]) -> Written {
-        self.add(id, key, |_| tombstone(id, key)).0
-    }
-
     /// Adds a tombstone to each existing key of an interval, in ascending order and with ids from `first` on.
-    /// Passes each change to `write`, and returns their number.
+    /// Passes each to `write`, and returns their number.
     pub fn delete_all(
         &mut self,
         first: RevisionId,
         bounds: &KeyBounds<'_>,
-        mut write: impl FnMut(&[u8], Written),
+        deletion: &mut Deletion,
+        mut write: impl FnMut(&[u8], Version, Stored),
     ) -> u32 {
         let count = self.index.measure(Some(bounds.start()), bounds.end()).count;
         let count = u32::try_from(count).ok().filter(|count| first.sub.checked_add(*count).is_some());
@@ -147,20 +151,15 @@ impl<R: StateReader> Store<R> {
             return 0;
         }
         self.advance_to(first);
-        let (mut rows, mut shared, mut id) = (Vec::new(), BytesMut::new(), first);
+        let (mut rows, mut id) = (Vec::new(), first);
         self.index.push_to_each(bounds.start(), bounds.end(), |key, before| {
             if before.lease != LeaseId(0) {
                 self.leases.detach(before.lease, key.into());
             }
-            let (version, row) = tombstone(id, key);
-            // A large delete spends much of its time on page faults, and a separate row needs more memory.
-            let row = row.move_to(&mut shared, count as usize);
+            let (version, stored) = deletion.add(id, key, LeaseId(0), id.sub + 1 == first.sub + count);
             self.size.push(key, true, &version);
-            if rows.len() == CACHED_AT_ONCE {
-                self.cached.append(rows.drain(..));
-            }
-            rows.push((id, row.clone()));
-            write(key, (version, row));
+            rows.extend(stored.row().map(|row| (id, row.clone())));
+            write(key, version, stored);
             id.sub += 1;
             version
         });
@@ -168,22 +167,41 @@ impl<R: StateReader> Store<R> {
         count
     }
 
-    /// Adds the version and the row that `next` computes from the key's live version. Also returns the lease of
-    /// that version, if there is one.
-    fn add(
+    /// As [`Self::delete_all`], for the keys of a lease, in a new revision. Then removes the lease.
+    pub fn end_lease(
         &mut self,
-        id: RevisionId,
-        key: &[u8],
-        next: impl FnOnce(Option<Version>) -> Written,
-    ) -> (Written, Option<LeaseId>) {
-        self.advance_to(id);
-        let (written, lease) = self.index.push(key, |previous| {
-            let (version, row) = next(previous);
-            (version, ((version, row), previous.map(|previous| previous.lease)))
-        });
-        self.size.push(key, lease.is_some(), &written.0);
-        self.cached.append([(id, written.1.clone())]);
-        (written, lease)
+        lease: LeaseId,
+        deletion: &mut Deletion,
+        mut write: impl FnMut(&[u8], Version, Stored),
+    ) {
+        // A list of the keys would be larger than a copy of the index.
+        let (index, leases) = (self.index.clone(), self.leases.clone());
+        let (mut records, mut key) = (leases.keys(&index).of(lease).peekable(), Vec::new());
+        let mut id = first_of(self.revision.next());
+        while let Some(record) = records.next() {
+            let key = record.key_in(&mut key);
+            let (version, stored) = deletion.add(id, key, lease, records.peek().is_none());
+            self.advance_to(id);
+            self.index.push(key, |_| (version, ()));
+            self.size.push(key, true, &version);
+            self.cached.append(stored.row().map(|row| (id, row.clone())));
+            write(key, version, stored);
+            id.sub = id.sub.checked_add(1).expect("a revision has less than 4 billion changes");
+        }
+        self.leases.remove(lease);
+    }
+
+    /// The memory of the index. Takes constant time.
+    pub fn index_bytes(&self) -> u64 {
+        self.index.marks().memory_bytes
+    }
+
+    /// The version that a change has replaced. A put that creates its key has none, even if the same txn has
+    /// deleted the key before.
+    pub fn find_previous(&self, event: &Event) -> Option<Found<'_>> {
+        let creates = event.kind == EventKind::Put && event.kv.create_revision() == event.id.main;
+        let record = (!creates).then(|| self.index.get(&event.key))??;
+        Some((record, record.live_at(Revision(event.id.main.0 - 1))?))
     }
 
     /// The keys that are attached to leases.
@@ -279,6 +297,9 @@ impl<R: StateReader> Store<R> {
     /// The key-value of a version, from memory or from the state store.
     pub fn row(&self, record: KeyRecord<'_>, version: &Version) -> Result<EncodedKeyValue, ReadFailed> {
         let id = version.id;
+        if version.is_tombstone() {
+            return Ok(Row::delete(&record.key(), id.main).into_uncompressed());
+        }
         if let Some(row) = (id >= self.cached_from).then(|| self.cached.get(&id)).flatten() {
             // A look at the row itself would wait for the memory, once for each key of a range.
             return if version.saved == 0 {
@@ -293,9 +314,15 @@ impl<R: StateReader> Store<R> {
     /// As [`Self::row`], for a version in the index whose key is not known.
     pub fn row_of(&self, id: RevisionId) -> Result<EncodedKeyValue, ReadFailed> {
         let row = self.cached.get(&id).cloned().map_or_else(|| self.stored_row(id), Ok)?;
-        self.event(id, row, id.main, &mut None)?
-            .and_then(|event| event.kv.into_plain())
-            .ok_or_else(|| damaged(id))
+        self.event(id, row, &mut None)?.kv.into_plain().ok_or_else(|| damaged(id))
+    }
+
+    /// Whether a stored row agrees with the index, and its value with its checksum.
+    pub fn is_intact(&self, id: RevisionId, row: Row) -> bool {
+        match row.piece_keys() {
+            Some(keys) => self.visit_piece((id, row.key(), keys), id, |_| Ok(ControlFlow::Break(()))).is_ok(),
+            None => self.event(id, row, &mut None).is_ok_and(|event| event.kv.into_plain().is_some()),
+        }
     }
 
     fn stored_row(&self, id: RevisionId) -> Result<Row, ReadFailed> {
@@ -326,6 +353,7 @@ impl<R: StateReader> Store<R> {
         let mut cold: Vec<(RevisionId, usize)> = found
             .iter()
             .enumerate()
+            .filter(|(_, (_, version))| !version.is_tombstone())
             .map(|(at, (_, version))| (version.id, at))
             .filter(|(id, _)| *id < self.cached_from)
             .collect();
@@ -366,29 +394,24 @@ impl<R: StateReader> Store<R> {
         Ok(rows)
     }
 
-    /// Changes from `start` on, in order. Stops at the end of a revision once there are `limit` changes or
-    /// `bytes` of key-values. Revisions of which this member has removed a change are left out.
+    /// Visits the changes from `start` on, in order, until `visit` breaks. Revisions of which this member has
+    /// removed a change are left out. Returns `false` if that turns out only within a revision.
     ///
     /// Each event owns its bytes, because watchers may hold events for long, and a slice of a larger read
     /// would keep all of it in memory.
-    pub fn events(&self, start: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, ReadFailed> {
-        let mut events: Vec<Event> = Vec::new();
-        let mut sum = 0;
+    pub fn events(
+        &self,
+        start: RevisionId,
+        mut visit: impl FnMut(Event) -> ControlFlow<()>,
+    ) -> Result<bool, ReadFailed> {
         let first_cached =
             if self.cached_from.sub == 0 { self.cached_from.main } else { self.cached_from.main.next() };
-        let start = start.max(first_cached.min(self.complete_from));
-        self.scan_complete_from(first_of(start), start, |id, _, event| {
-            let Some(event) = event else { return Ok(ControlFlow::Continue(())) };
-            if (events.len() >= limit || sum >= bytes)
-                && events.last().is_some_and(|last| last.id.main != id.main)
-            {
-                return Ok(ControlFlow::Break(()));
-            }
-            sum += event.kv.plain_bytes();
-            events.push(event);
-            Ok(ControlFlow::Continue(()))
+        let (start, mut is_complete) = (start.max(first_of(first_cached.min(self.complete_from))), true);
+        self.scan_complete_from(start, start.main, |_, _, event| {
+            is_complete = event.is_some();
+            Ok(event.map_or(ControlFlow::Break(()), &mut visit))
         })?;
-        Ok(events)
+        Ok(is_complete)
     }
 
     /// Visits the rows from `start` on in order, until `visit` breaks. A row before the compact revision is
@@ -407,8 +430,8 @@ impl<R: StateReader> Store<R> {
         })
     }
 
-    /// Visits the id, the stored size and the event of each row from `start` on. Garbage has no event. No row
-    /// from the revision `complete` on is garbage.
+    /// Visits the id, the stored size and the event of each row from `start` on. Garbage has no event. From the
+    /// revision `complete` on, only a piece whose keys have left the index is garbage.
     fn scan_complete_from(
         &self,
         start: RevisionId,
@@ -416,7 +439,15 @@ impl<R: StateReader> Store<R> {
         mut visit: impl FnMut(RevisionId, usize, Option<Event>) -> Result<ControlFlow<()>, ReadFailed>,
     ) -> Result<(), ReadFailed> {
         let mut last = None;
-        let mut visit = |id, row: Row| visit(id, row.len(), self.event(id, row, complete, &mut last)?);
+        let mut visit = |id: RevisionId, row: Row| match row.piece_keys() {
+            Some(keys) if id.main >= complete.max(self.complete_from) => {
+                self.visit_piece((id, row.key(), keys), start, |event| visit(event.id, 0, Some(event)))
+            }
+            None if id.main >= complete || self.is_read_at_compaction(id, row.key()) => {
+                visit(id, row.len(), Some(self.event(id, row, &mut last)?))
+            }
+            _ => visit(id, row.len(), None),
+        };
         // Negative revisions have no changes, but their encoded keys would sort last.
         let start = start.max(first_of(Revision(0)));
         if start < self.cached_from {
@@ -441,17 +472,39 @@ impl<R: StateReader> Store<R> {
         Ok(())
     }
 
+    /// Visits the tombstones from `start` on of the piece whose row has this id, first key and number of keys.
+    fn visit_piece(
+        &self,
+        (last, first_key, keys): (RevisionId, &[u8], i64),
+        start: RevisionId,
+        mut visit: impl FnMut(Event) -> Result<ControlFlow<()>, ReadFailed>,
+    ) -> Result<ControlFlow<()>, ReadFailed> {
+        let sub = u32::try_from(keys).ok().and_then(|keys| last.sub.checked_sub(keys.checked_sub(1)?));
+        let (mut id, mut key) = (RevisionId { sub: sub.ok_or_else(|| damaged(last))?, ..last }, Vec::new());
+        for record in self.index.range(Some(first_key), None) {
+            if !record.version(id).is_some_and(|version| version.is_tombstone()) {
+                continue;
+            }
+            let mut flow = ControlFlow::Continue(());
+            if id >= start {
+                let kv = Row::delete(record.key_in(&mut key), id.main).into_kv();
+                flow = visit(Event { id, kind: EventKind::Delete, key: kv.key(), kv })?;
+            }
+            if flow.is_break() || id == last {
+                return Ok(flow);
+            }
+            id.sub += 1;
+        }
+        Err(damaged(last))
+    }
+
     /// `last` remembers the key of the previous row, because keys that are written together are often neighbours.
     fn event<'a>(
         &'a self,
         id: RevisionId,
         mut row: Row,
-        complete: Revision,
         last: &mut Option<KeyRecord<'a>>,
-    ) -> Result<Option<Event>, ReadFailed> {
-        if id.main < complete && !self.is_read_at_compaction(id, row.key()) {
-            return Ok(None);
-        }
+    ) -> Result<Event, ReadFailed> {
         let kind = if row.is_delete() { EventKind::Delete } else { EventKind::Put };
         if id < self.cached_from {
             let key = row.key();
@@ -460,7 +513,7 @@ impl<R: StateReader> Store<R> {
             row = checked(row, record, &record.version(id).ok_or_else(|| damaged(id))?)?;
         }
         let kv = row.into_kv();
-        Ok(Some(Event { id, kind, key: kv.key(), kv }))
+        Ok(Event { id, kind, key: kv.key(), kv })
     }
 
     /// Whether a read of `key` at the compact revision returns the version `id`.
@@ -494,7 +547,10 @@ impl<R: StateReader> Store<R> {
             let (fields, _) = row.parts();
             assert!(fields.modified == id.main, "the row of revision {id} has revision {}", fields.modified);
             // Compaction may have removed older versions from the index; all others must be there.
-            let known = self.index.get(fields.key).is_some_and(|record| record.version(*id).is_some());
+            let known = match row.piece_keys() {
+                Some(_) => self.is_intact(*id, row.clone()),
+                None => self.index.get(fields.key).is_some_and(|record| record.version(*id).is_some()),
+            };
             assert!(known || id.main < self.compact_revision, "the index lacks revision {id}");
         }
     }
@@ -505,9 +561,9 @@ impl<R: StateReader> Store<R> {
     }
 }
 
-pub(crate) fn tombstone(id: RevisionId, key: &[u8]) -> Written {
+pub(crate) fn tombstone(id: RevisionId, key: &[u8]) -> Version {
     let fields = KeyValueRef { key, modified: id.main, ..KeyValueRef::default() };
-    (Version::of(&fields, Value::Plain(&[]), id.sub), Row::delete(key, id.main))
+    Version::of(&fields, Value::Plain(&[]), id.sub)
 }
 
 /// Compares a row from the disk with its version in the index. So a file of another store is never served,

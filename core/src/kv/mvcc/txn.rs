@@ -2,7 +2,7 @@
 //! ops of these branches are checked, and then run in order within one revision.
 
 use super::EncodedKeyValue;
-use super::index::KeyRecord;
+use super::deletion::Deletion;
 use super::meter::{KEY_WORK_BYTES, Meter, ROW_WORK_BYTES, at_once, in_one_slice};
 use super::read::range;
 use super::recorder::Recorder;
@@ -13,7 +13,7 @@ use super::unread::defer;
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{
     ApplyError, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Op, OpReply, Put,
-    PutReply, Range, RangeReply, Txn, TxnReply, ValueForm,
+    PutReply, Range, RangeReply, SizeLimit, Txn, TxnReply, ValueForm,
 };
 use crate::storage::compression;
 use crate::storage::{Direction, ReadFailed, StateReader};
@@ -77,9 +77,16 @@ async fn compare_holds<R: StateReader>(
 ) -> Result<bool, ReadFailed> {
     let bounds = KeyBounds::of(&compare.range);
     let mut empty = true;
+    let is_equality = matches!(compare.result, CompareResult::Equal | CompareResult::NotEqual);
+    let checksum = match &compare.target {
+        CompareTarget::Value(value) if is_equality => Some(compression::Value::Plain(value).checksum()),
+        _ => None,
+    };
     for (record, version) in store.find(&bounds, store.revision, Direction::Forward) {
         empty = false;
-        let reads_row = matches!(compare.target, CompareTarget::Value(_));
+        // A request of a few bytes should not make all members read large values.
+        let differs = checksum.is_some_and(|checksum| checksum != version.checksum);
+        let reads_row = matches!(compare.target, CompareTarget::Value(_)) && !differs;
         meter
             .spend(if reads_row { ROW_WORK_BYTES + u64::from(version.length) } else { KEY_WORK_BYTES })
             .await;
@@ -88,6 +95,7 @@ async fn compare_holds<R: StateReader>(
             CompareTarget::Create(revision) => version.create.cmp(revision),
             CompareTarget::Mod(revision) => version.id.main.cmp(revision),
             CompareTarget::Lease(lease) => version.lease.cmp(lease),
+            CompareTarget::Value(_) if differs => Ordering::Less,
             CompareTarget::Value(value) => store.row(record, &version)?.fields().value.cmp(value),
         };
         if !satisfies(order, compare.result) {
@@ -120,6 +128,7 @@ pub(crate) fn check<R: StateReader>(store: &Store<R>, txn: &Txn, path: &[bool]) 
     struct Check<'s, R: StateReader> {
         store: &'s Store<R>,
         path: core::slice::Iter<'s, bool>,
+        kept_bytes: u64,
     }
     impl<R: StateReader> Visitor<'_> for Check<'_, R> {
         type Error = ApplyError;
@@ -129,12 +138,18 @@ pub(crate) fn check<R: StateReader>(store: &Store<R>, txn: &Txn, path: &[bool]) 
         fn op(&mut self, op: &Op) -> Result<(), ApplyError> {
             match op {
                 Op::Range(request) => check_range(self.store, request),
-                Op::Put(put) => check_put(self.store, put),
+                Op::Put(put) => {
+                    // The values may have grown since the txn was proposed.
+                    let kept = put.ignore_value.then(|| self.store.index.get(&put.key)?.live()).flatten();
+                    self.kept_bytes += kept.map_or(0, |version| u64::from(version.length));
+                    SizeLimit::KEPT_VALUES.check(self.kept_bytes).map_err(|_| ApplyError::KeepsTooMuch)?;
+                    check_put(self.store, put)
+                }
                 Op::DeleteRange(_) | Op::Txn(_) => Ok(()),
             }
         }
     }
-    walk(txn, &mut Check { store, path: path.iter() })
+    walk(txn, &mut Check { store, path: path.iter(), kept_bytes: 0 })
 }
 
 /// Returns an error if a put is not possible on this state.
@@ -184,6 +199,7 @@ pub(crate) async fn read<R: StateReader>(
 pub(crate) struct TxnWriter<'a, R: StateReader> {
     pub store: &'a mut Store<R>,
     recorder: Recorder<'a>,
+    deletion: Deletion,
     values: ValueForm,
     next: RevisionId,
     /// `Some` if this member replies to the client. Ranges and previous values are read only then.
@@ -196,12 +212,13 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
     pub fn new(
         store: &'a mut Store<R>,
         recorder: Recorder<'a>,
+        deletion: Deletion,
         values: ValueForm,
         reply_bytes: Option<u64>,
     ) -> Self {
         let next = RevisionId { main: store.revision.next(), sub: 0 };
         let reply = reply_bytes.map(|bytes| Meter::new(APPLY_READ_BYTES, bytes));
-        Self { store, recorder, values, next, reply, defers: false }
+        Self { store, recorder, deletion, values, next, reply, defers: false }
     }
 
     /// Reads the state after the changes so far.
@@ -242,6 +259,7 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         self.store.counts.puts += 1;
         let mut write = |value: compression::Value<'_>| {
             self.store.counts.put_bytes += (put.key.len() + value.len()) as u64;
+            self.store.kept_bytes += if put.ignore_value { value.stored().len() as u64 } else { 0 };
             self.recorder.add(&put.key, self.store.put(id, &put.key, value, lease));
         };
         match kept {
@@ -255,23 +273,19 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         let (bounds, KeyRange { key, end }) = (KeyBounds::of(&request.range), &request.range);
         let RangeReply { kvs: prev_kvs, unread, .. } = self.previous(request.prev_kv, key, end)?;
         self.store.counts.deletes += 1;
-        if bounds.single().is_none() {
-            self.recorder.reserve(self.store.measure(&bounds).count);
-        }
         let deleted =
-            self.store.delete_all(self.next, &bounds, |key, written| self.recorder.add(key, written));
+            self.store.delete_all(self.next, &bounds, &mut self.deletion, |key, version, stored| {
+                self.recorder.add_tombstone(key, version, stored);
+            });
         self.next.sub += deleted;
         Ok(DeleteRangeReply { revision: self.store.revision, deleted: deleted.into(), prev_kvs, unread })
     }
 
     /// Ends an existing lease and deletes its keys in ascending order.
     pub fn end_lease(&mut self, lease: LeaseId) {
-        let keys: Vec<_> = self.store.lease_keys().of(lease).map(KeyRecord::key).collect();
-        for key in keys {
-            let id = self.take_id();
-            self.recorder.add(&key, self.store.delete(id, &key));
-        }
-        self.store.leases.remove(lease);
+        self.store.end_lease(lease, &mut self.deletion, |key, version, stored| {
+            self.recorder.add_tombstone(key, version, stored);
+        });
     }
 
     /// Runs a txn along a path that was already checked. As in etcd, only the outermost reply has a revision.

@@ -12,10 +12,21 @@ use crate::storage::{Direction, ReadFailed, StateReader};
 use crate::types::{Revision, RevisionId};
 use alloc::{boxed::Box, collections::VecDeque, sync::Arc, vec::Vec};
 use bytes::Bytes;
-use core::any::Any;
 
 /// Bounds the work for a chunk of small key-values.
 const CHUNK_KEYS_MAX: usize = 2_048;
+
+/// Asks the member to keep the state in which it was made, if a compaction follows. The member may refuse, see
+/// [`crate::command::RequestError::ReadTooSlowly`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Claim(Arc<()>);
+
+impl Claim {
+    /// Whether a clone exists.
+    pub(crate) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
 
 /// All key-values of one range, or the previous ones of a put or delete.
 /// [`crate::machine::View::read_chunk`] reads them.
@@ -32,8 +43,7 @@ pub struct Unread {
     is_deferred: bool,
     /// The rest of another order than by key, from the first chunk on.
     order: VecDeque<Ranked>,
-    /// The newest [`Store`] known to have the key-values. Its type is erased, so that replies need no parameter.
-    store: Option<Arc<dyn Any + Send + Sync>>,
+    claim: Claim,
 }
 
 impl PartialEq for Unread {
@@ -45,7 +55,6 @@ impl PartialEq for Unread {
 impl Eq for Unread {}
 
 impl Unread {
-    /// The reply needs [`OpReply::keep_readable`] afterwards.
     pub(super) fn new<R: StateReader>(of: &Selection<'_, R>, bytes: u64, largest_bytes: u64) -> Box<Self> {
         let mut rest = of.request.clone();
         // Slices would keep the whole request in memory.
@@ -53,8 +62,8 @@ impl Unread {
             *bound = Bytes::copy_from_slice(bound);
         }
         let (sort_bytes, order) = (sort::memory_bytes(of.store, &rest), VecDeque::new());
-        let (through, is_deferred) = (of.through, false);
-        Box::new(Self { rest, through, bytes, largest_bytes, sort_bytes, is_deferred, order, store: None })
+        let (through, is_deferred, claim) = (of.through, false, of.store.claim.clone());
+        Box::new(Self { rest, through, bytes, largest_bytes, sort_bytes, is_deferred, order, claim })
     }
 
     /// The exact size of the rest as protobuf fields, each with a tag of one byte. 0 after the last chunk.
@@ -75,23 +84,20 @@ impl Unread {
         self.sort_bytes
     }
 
-    /// Moves on to `newest` unless a compaction prevents it. So slow readers keep no old states in memory
-    /// without need, and still finish.
-    fn store<R: StateReader>(&mut self, newest: &Store<R>) -> Arc<Store<R>> {
-        let complete = Revision(after(self.through).main.0 - 1);
-        if newest.revision >= self.through.main && newest.compact_revision <= complete {
-            self.store = Some(Arc::new(newest.clone()));
-        }
-        self.store.clone().and_then(|store| store.downcast().ok()).expect("the reply is from this member")
+    /// The oldest and the newest revision that a state must have.
+    pub(crate) fn revisions(&self) -> [Revision; 2] {
+        [Revision(after(self.through).main.0 - 1), self.through.main]
     }
 
     pub(crate) async fn read<R: StateReader>(
         &mut self,
-        newest: &Store<R>,
+        store: &Store<R>,
         bytes: u64,
         meter: &mut Meter,
     ) -> Result<Vec<EncodedKeyValue>, ReadFailed> {
-        let (store, request) = (&*self.store(newest), &self.rest.clone());
+        // An older state is no longer needed for this reply.
+        self.claim.clone_from(&store.claim);
+        let request = &self.rest.clone();
         let selection =
             Selection { store, request, bounds: KeyBounds::of(&request.range), through: self.through };
         let (most, mut sum) = (bytes.min(self.bytes), 0);
@@ -148,23 +154,15 @@ pub(super) fn defer<R: StateReader>(store: &Store<R>, request: &Range) -> Result
     Ok(reply)
 }
 
-/// Evaluates the deferred ranges of a reply.
+/// Evaluates a deferred range, in a state with its [`Unread::revisions`].
 pub(crate) async fn resume<R: StateReader>(
-    newest: &Store<R>,
-    reply: &mut OpReply,
+    store: &Store<R>,
+    deferred: &Unread,
+    reply: &mut RangeReply,
     meter: &mut Meter,
 ) -> Result<(), ReadFailed> {
-    for reply in reply.deferred() {
-        let mut deferred = reply.unread.take().expect("a deferred range is unread");
-        let store = deferred.store(newest);
-        let (request, through) = (&deferred.rest, deferred.through);
-        let selection = Selection { store: &*store, request, bounds: KeyBounds::of(&request.range), through };
-        selection.add_to(reply, meter).await?;
-        if let Some(unread) = &mut reply.unread {
-            unread.store.clone_from(&deferred.store);
-        }
-    }
-    Ok(())
+    let (request, through) = (&deferred.rest, deferred.through);
+    Selection { store, request, bounds: KeyBounds::of(&request.range), through }.add_to(reply, meter).await
 }
 
 impl OpReply {
@@ -207,25 +205,5 @@ impl OpReply {
             Self::Txn(reply) => reply.responses.iter_mut().try_for_each(|op| op.fill(read))?,
         }
         Ok(())
-    }
-
-    /// Makes the reply keep the state after its command, from which all that is unread can be read.
-    pub(crate) fn keep_readable<R: StateReader>(mut self, store: &Store<R>) -> Self {
-        if !self.is_complete() {
-            self.share(&(Arc::new(store.clone()) as _));
-        }
-        self
-    }
-
-    fn share(&mut self, store: &Arc<dyn Any + Send + Sync>) {
-        let unread = match self {
-            Self::Range(reply) => &mut reply.unread,
-            Self::Put(reply) => &mut reply.unread,
-            Self::DeleteRange(reply) => &mut reply.unread,
-            Self::Txn(reply) => return reply.responses.iter_mut().for_each(|op| op.share(store)),
-        };
-        if let Some(unread) = unread {
-            unread.store = Some(Arc::clone(store));
-        }
     }
 }

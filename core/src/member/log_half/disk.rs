@@ -20,13 +20,16 @@ impl LogHalf {
             out.push(LogEffect::Event(MemberEvent::DiskExhausted(is_exhausted)));
             out.push(LogEffect::State(ToStateHalf::HoldRows(is_exhausted)));
         }
-        let severe =
-            |shortage: Option<DiskShortage>| shortage.filter(|of| of.kind >= ShortageKind::BelowReserve);
-        let before = severe(core::mem::replace(&mut self.shortage, self.disk.shortage()));
-        let after = severe(self.shortage);
-        if before.map(|of| of.kind) != after.map(|of| of.kind) {
+        let (before, after) = (self.shortage, self.disk.shortage());
+        self.shortage = after;
+        if before.is_some() != after.is_some() {
+            out.push(LogEffect::State(ToStateHalf::Short(after.is_some())));
+        }
+        let [before, after] = [before, after].map(|of| of.filter(|of| of.kind >= ShortageKind::BelowReserve));
+        let cause = |shortage: Option<DiskShortage>| shortage.map(|of| (of.kind, of.is_memory));
+        if cause(before) != cause(after) {
             out.push(LogEffect::Event(MemberEvent::DiskShortage(after)));
-            out.push(LogEffect::State(ToStateHalf::SaveSpace(after.is_some())));
+            out.push(LogEffect::State(ToStateHalf::SaveSpace(after.is_some_and(|of| !of.is_memory))));
         }
         let log_bytes = self.disk.log_bytes();
         self.consensus.shorten_log(log_bytes);

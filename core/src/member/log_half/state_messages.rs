@@ -13,7 +13,7 @@ impl LogHalf {
             ToLogHalf::Applied { index, revision, compacted, size, alarms } => {
                 self.applied = index;
                 (self.revision, self.compacted) = (revision, compacted);
-                self.disk.size = size;
+                self.disk.resize(size);
                 self.alarms = alarms;
                 self.consensus.note_state_bytes(size.stored_bytes);
                 self.step_consensus(now, ConsensusInput::Applied(index), out);

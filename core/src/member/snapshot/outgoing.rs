@@ -8,7 +8,7 @@
 //! learns whether the last chunks were lost.
 
 use super::super::io::{StateEffect, ToLogHalf};
-use super::{ChunkRead, Part, ReadChunk, Rows, SnapshotEvent, SnapshotLimits, Window, send_message};
+use super::{ChunkRead, Needed, Part, ReadChunk, Rows, SnapshotEvent, SnapshotLimits, Window, send_message};
 use crate::consensus::{Snapshot, SnapshotMessage};
 use crate::machine::Machine;
 use crate::storage::{Position, ReadFailed, StateReader};
@@ -29,6 +29,7 @@ pub(in super::super) struct Outgoing<R: StateReader> {
 struct Pin<R> {
     snapshot: Snapshot,
     reader: R,
+    needed: Needed,
 }
 
 #[derive(Debug)]
@@ -157,7 +158,8 @@ impl<R: StateReader> Outgoing<R> {
             return Ok(false);
         };
         self.number += 1;
-        self.pin = Some(Pin { snapshot, reader });
+        let needed = Needed { index: machine.index(), compact_revision: snapshot.compact_revision };
+        self.pin = Some(Pin { snapshot, reader, needed });
         self.sending.values_mut().for_each(|sending| *sending = Sending::begun(now));
         Ok(true)
     }
@@ -241,6 +243,7 @@ impl<R: StateReader> Outgoing<R> {
                     snapshot: pin.snapshot.id,
                     run: sending.run.unwrap_or_default(),
                     reader: pin.reader.clone(),
+                    needed: pin.needed.clone(),
                     after: sending.sent.clone(),
                     bytes: limits.chunk_bytes,
                 }));

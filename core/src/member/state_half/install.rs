@@ -73,6 +73,7 @@ impl<R: StateReader> StateHalf<R> {
             | ToStateHalf::SyncThrough(_)
             | ToStateHalf::HoldRows(_)
             | ToStateHalf::SaveSpace(_)
+            | ToStateHalf::Short(_)
             | ToStateHalf::Digest { .. } => {
                 unreachable!("not a snapshot message")
             }

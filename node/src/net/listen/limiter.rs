@@ -108,7 +108,9 @@ impl Open {
     /// Removes and returns the connections that have been idle longest.
     fn remove_idle(&mut self) -> Vec<Arc<Activity>> {
         let last_activity = |(number, activity): (&u64, &Arc<Activity>)| {
-            let has_calls = activity.connection.get().is_some_and(|connection| connection.open_calls() > 0);
+            // Anybody can open a stream, so that does not protect a stranger.
+            let has_calls =
+                activity.connection.get().is_some_and(|open| open.open_calls() > 0 && !open.is_stranger());
             (has_calls, activity.active_ns.load(Ordering::Relaxed), *number)
         };
         let mut by_idleness: Vec<_> = self.connections.iter().map(last_activity).collect();

@@ -4,13 +4,18 @@
 //! the next run deletes what is left of them.
 
 use super::{
-    Keyspaces, StateError, failed, move_files_down,
+    Keyspaces, StateError,
+    engine::Inside,
+    failed,
+    filler::{Fillers, is_filler},
     parts::{Files, PartFile, row_key, stored_key},
     task::Stop,
 };
-use crate::storage::{encryption::OVERHEAD_BYTES, wal::free_bytes};
-use fjall::{AbstractTree, Keyspace, UserValue};
-use lsm_tree::Table;
+use crate::storage::{
+    budget::{DISK_BUDGET, Urgency},
+    wal::free_bytes,
+};
+use bytes::Bytes;
 use quorate_core::{
     kv::mvcc::{Cleaning, Part, Rewrite},
     storage::revision_key,
@@ -25,97 +30,102 @@ use std::{
 /// Bytes that fjall adds to a row, on average.
 const ROW_OVERHEAD_BYTES: u64 = 8;
 /// Free space that a copy leaves for the log and for fjall's journal.
-const RESERVED_BYTES: u64 = 16 << 20;
-/// With less free space, a copy waits until readers have released the files of the earlier copies.
+pub(super) const RESERVED_BYTES: u64 = 16 << 20;
+/// With less free space, a copy waits until readers have released the files of the earlier copies ...
 const ROOMY_BYTES: u64 = 1 << 30;
-/// The least pause after each step, because the disk also serves the log.
+/// ... but one cleaning only for this long. A slow reader keeps only the files of its moment, and others can go.
+const READERS_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The least pause after each step, because another thread deletes the files.
 const PAUSE: Duration = Duration::from_millis(10);
-/// The longest pause while the cleaner hurries, and otherwise.
-const HURRIED_PAUSE_MAX: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Unless the cleaner hurries, a pause is this many times as long as the step before it.
-const PAUSE_PER_STEP: u32 = 4;
 
-/// Cleans once.
+/// Cleans once. The newest file stays, because from it fjall knows which batches of its journal are in files.
 ///
 /// # Errors
 /// Needed rows are damaged. Other failures are only logged, because the next compaction tries again.
 pub(super) fn clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(), StateError> {
-    match try_clean(keyspaces, cleaning, stop) {
+    let mut files = Files::list(keyspaces);
+    files.parts.pop();
+    match clean_files(keyspaces, files, (cleaning, Urgency::Calm), stop) {
         Err(StateError::Failed(error)) => {
             tracing::warn!(target: "quorate", error, "could not free the disk space of compacted revisions");
             Ok(())
         }
-        cleaned => cleaned,
+        cleaned => cleaned.map(drop),
     }
 }
 
-fn try_clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(), StateError> {
-    let Files { mut parts, replaced, mut index_log } = Files::list(keyspaces);
-    let last_number = parts.iter().chain(&replaced).filter_map(|file| file.number).max();
-    replaced.into_iter().try_for_each(|file| delete(file.keyspace(keyspaces), &file.table))?;
-    // The newest file of a keyspace stays: from it fjall knows which batches of its journal are in files.
-    index_log.pop();
-    parts.pop();
+/// Returns whether all chosen garbage is gone. If not, the disk has no room for a copy, or the task was stopped.
+pub(super) fn clean_files(
+    keyspaces: &Keyspaces,
+    files: Files,
+    (cleaning, urgency): (Cleaning, Urgency),
+    stop: &Stop,
+) -> Result<bool, StateError> {
+    let (first_number, mut is_complete) = (Files::list(keyspaces).next_number(), true);
+    let Files { parts, replaced, mut index_log } = files;
+    let delete = |file: PartFile| Inside(file.keyspace(keyspaces)).delete(&file.file);
+    replaced.into_iter().try_for_each(delete)?;
 
     let needed = cleaning.index_log_from.to_be_bytes();
-    let overhead_bytes =
-        ROW_OVERHEAD_BYTES + keyspaces.data_key.as_ref().map_or(0, |_| OVERHEAD_BYTES as u64);
+    let overhead_bytes = ROW_OVERHEAD_BYTES + keyspaces.sealing_bytes() as u64;
     let rewrites = cleaning.plan(&parts.iter().map(|file| file.part).collect::<Vec<Part>>(), overhead_bytes);
-    for table in index_log.into_iter().take_while(|table| table.metadata.key_range.max()[..] < needed[..]) {
-        delete(&keyspaces.index_log, &table)?;
+    index_log.pop();
+    for file in index_log.into_iter().take_while(|file| file.first_and_last_key()[1][..] < needed[..]) {
+        Inside(&keyspaces.index_log).delete(&file)?;
         if stop.wait(PAUSE) {
-            return Ok(());
+            return Ok(false);
         }
     }
     // A file stays on disk while it is in this list.
     let mut parts: Vec<Option<PartFile>> = parts.into_iter().map(Some).collect();
-    let mut kept_by_readers: Vec<PathBuf> = Vec::new();
-    let folder = keyspaces.parts.path();
+    let (mut kept_by_readers, mut patience) = (Vec::<PathBuf>::new(), READERS_WAIT_MAX);
+    let folder = Inside(&keyspaces.parts).path();
     let free_bytes = || free_bytes(folder).map_err(failed("measure the free space of", folder));
     let stored_bytes = || keyspaces.revisions.disk_space() + keyspaces.parts.disk_space();
-    let last_write = || keyspaces.revisions.tree.get_highest_memtable_seqno();
+    let last_write = || Inside(&keyspaces.revisions).written_seqno();
     let (initial_bytes, mut freed_bytes) = (stored_bytes(), 0);
-    for (number, rewrite) in (last_number.map_or(0, |last| last + 1)..).zip(rewrites) {
+    for (number, rewrite) in (first_number..).zip(rewrites) {
         let files: Vec<PartFile> = parts[rewrite.parts.clone()].iter_mut().filter_map(Option::take).collect();
         let needs_copy = !rewrite.kept.is_empty();
-        while needs_copy && !kept_by_readers.is_empty() && free_bytes()? < ROOMY_BYTES {
+        while needs_copy && !kept_by_readers.is_empty() && !patience.is_zero() && free_bytes()? < ROOMY_BYTES
+        {
             if stop.wait(PAUSE) {
-                return Ok(());
+                return Ok(false);
             }
+            patience = patience.saturating_sub(PAUSE);
             kept_by_readers.retain(|path| path.exists());
         }
         let (begun, write_before) = (Instant::now(), last_write());
         if needs_copy {
             if free_bytes()? < rewrite.kept_bytes + RESERVED_BYTES {
+                is_complete = false;
                 continue;
             }
-            copy(keyspaces, &files, &rewrite, number)?;
-            kept_by_readers.extend(files.iter().map(|file| file.table.path.to_path_buf()));
+            write_part(keyspaces, number, |write| read_kept(&files, &rewrite, write))?;
+            kept_by_readers.extend(files.iter().map(|file| file.file.path().to_owned()));
         }
         freed_bytes +=
             files.iter().map(|file| file.part.bytes).sum::<u64>().saturating_sub(rewrite.kept_bytes);
-        files.into_iter().try_for_each(|file| delete(file.keyspace(keyspaces), &file.table))?;
+        files.into_iter().try_for_each(delete)?;
         let step = Step {
-            time: begun.elapsed(),
-            saw_writes: last_write() != write_before,
+            may_yield: urgency == Urgency::Calm && last_write() != write_before,
             stored_bytes: stored_bytes(),
             target_bytes: initial_bytes.saturating_sub(freed_bytes / 2),
             // Files without needed rows are deleted even if the free space is unknown.
             free_bytes: free_bytes().unwrap_or(0),
         };
-        if stop.wait(step.pause()) {
-            break;
+        if stop.wait(DISK_BUDGET.pause_after(begun, step.urgency()).max(PAUSE)) {
+            return Ok(false);
         }
     }
-    Ok(())
+    Ok(is_complete)
 }
 
 /// A finished rewrite.
 #[derive(Clone, Copy)]
 struct Step {
-    time: Duration,
-    saw_writes: bool,
+    /// Clients have written meanwhile, and nobody waits for the cleaning.
+    may_yield: bool,
     /// The size of the revision table.
     stored_bytes: u64,
     /// Its size if writes had added half as much as this cleaning has freed. If the cleaner only kept up with
@@ -127,70 +137,68 @@ struct Step {
 
 impl Step {
     /// On a busy machine, writes queue during a step, and a long pause lets the member catch up.
-    fn pause(self) -> Duration {
+    fn urgency(self) -> Urgency {
         let has_room = self.free_bytes >= self.stored_bytes.max(ROOMY_BYTES);
-        if self.saw_writes && has_room && self.stored_bytes <= self.target_bytes {
-            (self.time * PAUSE_PER_STEP).clamp(PAUSE, PAUSE_MAX)
-        } else {
-            self.time.clamp(PAUSE, HURRIED_PAUSE_MAX)
-        }
+        let is_calm = self.may_yield && has_room && self.stored_bytes <= self.target_bytes;
+        if is_calm { Urgency::Calm } else { Urgency::Urgent }
     }
 }
 
-/// Writes the kept rows of `files` into a new, synced file with this number. It bypasses fjall's journal.
-fn copy(keyspaces: &Keyspaces, files: &[PartFile], rewrite: &Rewrite, number: u64) -> Result<(), StateError> {
-    let folder = keyspaces.parts.path().join("tables");
+/// Takes the key and the stored value of the next row.
+pub(super) type WriteRow<'a> = dyn FnMut(&[u8], Bytes) -> Result<(), StateError> + 'a;
+
+/// Writes rows into a new, synced file with this number. It bypasses fjall's journal.
+pub(super) fn write_part(
+    keyspaces: &Keyspaces,
+    number: u64,
+    write_rows: impl FnOnce(&mut WriteRow<'_>) -> Result<(), StateError>,
+) -> Result<(), StateError> {
+    let folder = Inside(&keyspaces.parts).path().join("tables");
     let before = list(&folder).map_err(failed("list", &folder))?;
-    let mut new = keyspaces.parts.start_ingestion()?;
-    if let Err(error) = read_kept(files, rewrite, |key, row| new.write(stored_key(Some(number), key), row)) {
-        // fjall would keep the unfinished file until the next start. Only the cleaner adds files to this folder.
+    let (mut new, mut fillers) = (keyspaces.parts.start_ingestion()?, Fillers::default());
+    let written = write_rows(&mut |key, row| {
+        let key = stored_key(Some(number), key);
+        let mut rows = fillers.before(&key, row.len()).into_iter().chain([(key, row)]);
+        Ok(rows.try_for_each(|(key, value)| new.write(key, value))?)
+    });
+    if let Err(error) = written {
+        // fjall would keep the unfinished file until the next start. Only one thread adds files to this folder.
         drop(new);
         list(&folder).unwrap_or_default().difference(&before).for_each(|path| drop(fs::remove_file(path)));
         return Err(error);
     }
     // After a failure here, the file must stay: the list of tables on the disk may name it.
     new.finish()?;
-    Ok(move_files_down(&keyspaces.parts)?)
+    Ok(Inside(&keyspaces.parts).move_files_down()?)
 }
 
-fn list(folder: &Path) -> io::Result<BTreeSet<PathBuf>> {
+pub(super) fn list(folder: &Path) -> io::Result<BTreeSet<PathBuf>> {
     fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect()
 }
 
 /// Visits the kept rows of `files` in order.
-fn read_kept(
-    files: &[PartFile],
-    rewrite: &Rewrite,
-    mut visit: impl FnMut(&[u8], UserValue) -> fjall::Result<()>,
-) -> Result<(), StateError> {
+fn read_kept(files: &[PartFile], rewrite: &Rewrite, visit: &mut WriteRow<'_>) -> Result<(), StateError> {
     let mut kept = rewrite.kept.iter().peekable();
-    for file in files {
-        let is_here = |id: &&_| **id <= file.part.last;
+    for PartFile { part, file, .. } in files {
+        let is_here = |id: &&_| **id <= part.last;
         if !kept.peek().is_some_and(is_here) {
             continue;
         }
-        let in_file = |error: lsm_tree::Error| match error.into() {
-            StateError::Lost(what) => StateError::Lost(format!("{}: {what}", file.table.path.display())),
+        let in_file = |error: fjall::Error| match error.into() {
+            StateError::Lost(what) => StateError::Lost(format!("{}: {what}", file.path().display())),
             other => other,
         };
-        for row in file.table.scan().map_err(in_file)? {
-            let row = row.map_err(in_file)?;
-            let key = row_key(&row.key.user_key);
-            if kept.next_if(|id| revision_key(**id) == key).is_some() {
-                visit(key, row.value)?;
+        for row in file.scan().map_err(in_file)? {
+            let (key, value) = row.map_err(in_file)?;
+            if !is_filler(&key) && kept.next_if(|id| revision_key(**id) == row_key(&key)).is_some() {
+                visit(row_key(&key), value.into())?;
             }
         }
         if let Some(id) = kept.next_if(is_here) {
-            return Err(StateError::Lost(format!("{} lacks revision {id}", file.table.path.display())));
+            return Err(StateError::Lost(format!("{} lacks revision {id}", file.path().display())));
         }
     }
     Ok(())
-}
-
-/// Removes a table from its keyspace. Its file is deleted after its last reader.
-fn delete(keyspace: &Keyspace, table: &Table) -> Result<(), StateError> {
-    let keys = &table.metadata.key_range;
-    Ok(keyspace.tree.drop_range(keys.min().clone()..=keys.max().clone())?)
 }
 
 #[cfg(test)]
@@ -199,21 +207,15 @@ mod tests {
 
     #[test]
     fn the_cleaner_yields_to_writes_unless_it_falls_behind_or_the_disk_has_little_room() {
-        let step = Step {
-            time: Duration::from_millis(300),
-            saw_writes: true,
-            stored_bytes: 9 << 30,
-            target_bytes: 10 << 30,
-            free_bytes: 50 << 30,
-        };
-        assert_eq!(step.pause(), Duration::from_millis(1_200));
-        assert_eq!(Step { time: Duration::from_secs(60), ..step }.pause(), PAUSE_MAX);
+        let step =
+            Step { may_yield: true, stored_bytes: 9 << 30, target_bytes: 10 << 30, free_bytes: 50 << 30 };
+        assert_eq!(step.urgency(), Urgency::Calm);
         let hurried = [
-            Step { saw_writes: false, ..step },
+            Step { may_yield: false, ..step },
             Step { stored_bytes: 11 << 30, ..step },
             Step { free_bytes: 8 << 30, ..step },
             Step { stored_bytes: 1 << 20, free_bytes: 500 << 20, ..step },
         ];
-        assert_eq!(hurried.map(Step::pause), [HURRIED_PAUSE_MAX; 4]);
+        assert_eq!(hurried.map(Step::urgency), [Urgency::Urgent; 4]);
     }
 }

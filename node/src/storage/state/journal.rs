@@ -10,7 +10,7 @@
 //! xxh3-of-items u64 "FJL\x03"`. Zeros follow the last batch, because a journal is created with its full
 //! size.
 
-use super::mark::Mark;
+use super::{engine::FULL_JOURNAL_BYTES, mark::Mark};
 use nix::{
     errno::Errno,
     unistd::{Whence, lseek},
@@ -29,8 +29,6 @@ const ITEM: u8 = 2;
 const END: u8 = 3;
 const CLEAR: u8 = 4;
 const TRAILER: &[u8] = b"FJL\x03";
-/// fjall begins the next journal only after this many bytes of batches.
-const FULL_JOURNAL_BYTES: u64 = 64_000_000;
 /// Size of a read.
 const BUFFER_BYTES: usize = 256 << 10;
 

@@ -11,9 +11,12 @@
 //! The cleaner adds a file before it deletes those that the file replaces. So of two files with overlapping
 //! revisions, the older one is ignored.
 
-use super::Keyspaces;
-use fjall::{AbstractTree, Keyspace, SeqNo};
-use lsm_tree::Table;
+use super::{
+    Keyspaces,
+    engine::{File, Inside},
+    filler,
+};
+use fjall::Keyspace;
 use quorate_core::{kv::mvcc::Part, storage::parse_revision_key, types::RevisionId};
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
@@ -25,20 +28,16 @@ pub(super) struct PartFile {
     pub part: Part,
     /// `None` in the keyspace `revisions`.
     pub number: Option<u64>,
-    pub table: Table,
+    pub file: File,
 }
 
 impl PartFile {
-    fn of(table: &Table) -> Self {
-        let (keys, id) =
-            (&table.metadata.key_range, |key| parse_revision_key(row_key(key)).unwrap_or_default());
-        let (rows, bytes) = (table.metadata.item_count, table.metadata.file_size);
-        let number = keys.min().first_chunk().filter(|_| keys.min().len() > KEY_BYTES);
-        Self {
-            part: Part { first: id(keys.min()), last: id(keys.max()), rows, bytes },
-            number: number.copied().map(u64::from_be_bytes),
-            table: table.clone(),
-        }
+    fn of(file: File) -> Self {
+        let ([first, last], (rows, bytes)) = (file.first_and_last_key(), file.rows_and_bytes());
+        let first = if filler::is_filler(first) { filler::row_after(first) } else { first.to_vec() };
+        let id = |key: &[u8]| parse_revision_key(row_key(key)).unwrap_or_default();
+        let number = first.first_chunk().filter(|_| first.len() > KEY_BYTES).copied().map(u64::from_be_bytes);
+        Self { part: Part { first: id(&first), last: id(last), rows, bytes }, number, file }
     }
 
     pub const fn keyspace<'a>(&self, keyspaces: &'a Keyspaces) -> &'a Keyspace {
@@ -64,15 +63,14 @@ pub(super) struct Files {
     /// Files that a newer one has replaced.
     pub replaced: Vec<PartFile>,
     /// In order.
-    pub index_log: Vec<Table>,
+    pub index_log: Vec<File>,
 }
 
 impl Files {
     pub fn list(keyspaces: &Keyspaces) -> Self {
         // `revisions` comes first: if the cleaner has deleted a file there, `parts` already has its rows.
-        let lists = [&keyspaces.revisions, &keyspaces.parts].map(|keyspace| keyspace.tree.current_version());
-        let mut files: Vec<PartFile> =
-            lists.iter().flat_map(|list| list.iter_tables()).map(PartFile::of).collect();
+        let lists = [&keyspaces.revisions, &keyspaces.parts].map(|keyspace| Inside(keyspace).files());
+        let mut files: Vec<PartFile> = lists.into_iter().flatten().map(PartFile::of).collect();
         files.sort_by_key(|file| Reverse(file.number));
         let (mut parts, mut replaced) = (BTreeMap::<RevisionId, PartFile>::new(), Vec::new());
         for file in files {
@@ -81,10 +79,15 @@ impl Files {
                 _ => drop(parts.insert(file.part.first, file)),
             }
         }
-        let mut index_log: Vec<Table> =
-            keyspaces.index_log.tree.current_version().iter_tables().cloned().collect();
-        index_log.sort_by_key(Table::id);
+        let mut index_log = Inside(&keyspaces.index_log).files();
+        index_log.sort_by_key(File::number);
         Self { parts: parts.into_values().collect(), replaced, index_log }
+    }
+
+    /// The number for a new file in `parts`.
+    pub fn next_number(&self) -> u64 {
+        let numbers = self.parts.iter().chain(&self.replaced).filter_map(|file| file.number);
+        numbers.max().map_or(0, |last| last + 1)
     }
 }
 
@@ -108,11 +111,8 @@ impl FileLists {
         if numbers != self.numbers {
             self.numbers = numbers;
             self.earlier.push(std::mem::replace(&mut self.newest, Arc::new(Files::list(keyspaces))));
-            // fjall keeps earlier memtables and files for its own snapshots, which readers do not use.
             for keyspace in keyspaces.appended() {
-                if let Err(error) =
-                    keyspace.tree.get_version_history_lock().maintenance(keyspace.path(), SeqNo::MAX)
-                {
+                if let Err(error) = Inside(keyspace).forget_earlier_lists() {
                     tracing::warn!(target: "quorate", %error, "could not delete an old list of tables");
                 }
             }

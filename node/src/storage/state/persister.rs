@@ -1,11 +1,12 @@
 //! The thread that writes to the state store.
 
 use super::{
-    DIVERGED, FjallReader, SUSPECT, StateError, StateStore, StoreMetrics, metrics::timed, no_thread,
-    receiving::Receiver, writer::StateWriter,
+    DIVERGED, Defragmented, FjallReader, SUSPECT, StateError, StateStore, StoreMetrics, metrics::timed,
+    no_thread, receiving::Receiver, writer::StateWriter,
 };
 use crate::storage::{data_dir::StateDirectories, durable::sync_name};
 use quorate_core::{
+    kv::mvcc::Cleaning,
     member::{StoreDone, StoreWork},
     storage::WriteBatch,
     types::{BatchNumber, WriteNumber},
@@ -28,11 +29,16 @@ const MERGE_BYTES: usize = 4 << 20;
 
 type Done = StoreDone<FjallReader>;
 
+enum Job {
+    Store(StoreWork),
+    Defragment(Cleaning, Defragmented),
+}
+
 /// Queues jobs for the thread. [`quorate_core::machine::MachineLimits`]'s `unpersisted_bytes` limits the
 /// queue. When this is dropped, the thread finishes the queue and ends.
 #[derive(Debug)]
 pub struct Persister {
-    jobs: mpsc::Sender<StoreWork>,
+    jobs: mpsc::Sender<Job>,
     metrics: StoreMetrics,
     /// The directory of the current state.
     path: Arc<Mutex<PathBuf>>,
@@ -94,7 +100,12 @@ impl Persister {
             );
         }
         // If the thread has ended, it has reported `Failed`, which ends the process.
-        let _ = self.jobs.send(job);
+        let _ = self.jobs.send(Job::Store(job));
+    }
+
+    /// Queues a defragmentation. It stops any earlier one.
+    pub(crate) fn defragment(&self, cleaning: Cleaning, done: Defragmented) {
+        let _ = self.jobs.send(Job::Defragment(cleaning, done));
     }
 
     #[must_use]
@@ -107,7 +118,7 @@ impl Persister {
 impl Persister {
     /// Writes and syncs all queued jobs, and ends the thread.
     pub fn close(self) {
-        let _ = self.jobs.send(StoreWork::Sync);
+        let _ = self.jobs.send(Job::Store(StoreWork::Sync));
         drop(self.jobs);
         let _ = self.thread.join();
     }
@@ -122,7 +133,7 @@ impl Persister {
 fn run(
     store: StateStore,
     mut receiver: Receiver,
-    queue: &mpsc::Receiver<StoreWork>,
+    queue: &mpsc::Receiver<Job>,
     (metrics, path): (&StoreMetrics, &Mutex<PathBuf>),
     mut report: impl FnMut(Done),
 ) {
@@ -141,9 +152,19 @@ fn run(
             Ok(true) => report(Done::Cleaned { reader: writer.store.reader() }),
             Err(error) => return report(failed(writer.store.explain(&error))),
         }
-        let job = match waiting.take().map_or_else(|| next_job(queue, &writer), Ok) {
-            Ok(job) => job,
-            Err(RecvTimeoutError::Timeout) => continue,
+        let job = match waiting
+            .take()
+            .map_or_else(|| next_job(queue, writer.is_idle() && receiver.is_idle()), Ok)
+        {
+            Ok(Job::Store(job)) => job,
+            Ok(Job::Defragment(cleaning, done)) => match writer.defragment(cleaning, done) {
+                Ok(()) => continue,
+                Err(error) => return report(failed(writer.store.explain(&error))),
+            },
+            Err(RecvTimeoutError::Timeout) => {
+                receiver.sweep();
+                continue;
+            }
             Err(RecvTimeoutError::Disconnected) => return,
         };
         let not_stored = |error| Done::StateFailed(writer.store.explain(&error));
@@ -193,14 +214,10 @@ fn run(
 
 /// Adds the batches that follow in the queue, up to [`MERGE_BYTES`]. Returns the job after them if it was
 /// taken from the queue.
-fn merge_next(
-    queue: &mpsc::Receiver<StoreWork>,
-    number: &mut BatchNumber,
-    batch: &mut WriteBatch,
-) -> Option<StoreWork> {
+fn merge_next(queue: &mpsc::Receiver<Job>, number: &mut BatchNumber, batch: &mut WriteBatch) -> Option<Job> {
     while batch.bytes < MERGE_BYTES {
         match queue.try_recv().ok()? {
-            StoreWork::Persist { number: later, batch: next, .. } => {
+            Job::Store(StoreWork::Persist { number: later, batch: next, .. }) => {
                 *number = later;
                 batch.absorb(next);
             }
@@ -211,6 +228,6 @@ fn merge_next(
 }
 
 /// Waits for a job, but only briefly while there is space to free.
-fn next_job(queue: &mpsc::Receiver<StoreWork>, writer: &StateWriter) -> Result<StoreWork, RecvTimeoutError> {
-    if writer.is_idle() { Ok(queue.recv()?) } else { queue.recv_timeout(TEND_INTERVAL) }
+fn next_job(queue: &mpsc::Receiver<Job>, is_idle: bool) -> Result<Job, RecvTimeoutError> {
+    if is_idle { Ok(queue.recv()?) } else { queue.recv_timeout(TEND_INTERVAL) }
 }

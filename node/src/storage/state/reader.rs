@@ -1,15 +1,14 @@
 //! Reads the state store as it was at one moment.
-//!
-//! A reader holds the memtables and files of that moment. It does not use a snapshot of fjall, because such a
-//! snapshot also keeps every later memtable in memory.
 
 use super::{
-    Keyspaces, StateStore, describe, is_damage,
+    Keyspaces, StateStore, describe,
+    engine::{self, Inside, Keys, Pinned, Row},
+    filler::{BLOCK_BYTES, is_filler},
+    is_damage,
     parts::{Files, row_key, stored_key},
 };
 use bytes::Bytes;
-use fjall::{AbstractTree, Keyspace, SeqNo, UserKey};
-use lsm_tree::{InternalValue, Memtable, Tree};
+use fjall::UserKey;
 use quorate_core::storage::{ReadFailed, StateReader, Table, parse_revision_key, revision_key};
 use std::{
     fmt, iter,
@@ -39,8 +38,6 @@ pub struct FjallReader(Arc<Inner>);
 struct Inner {
     /// By table.
     pinned: [Pinned; 3],
-    /// Rows of batches from this one on are not seen.
-    seqno: SeqNo,
     /// Dropped after `pinned`, so that the persister has the last reference to each file.
     files: Arc<Files>,
     keyspaces: Arc<Keyspaces>,
@@ -48,31 +45,11 @@ struct Inner {
     _reads: Arc<()>,
 }
 
-type Keys = (Bound<UserKey>, Bound<UserKey>);
-type Rows<'a> = Box<dyn Iterator<Item = lsm_tree::Result<InternalValue>> + 'a>;
 type Visit<'a> = &'a mut dyn FnMut(&[u8], Bytes) -> ControlFlow<()>;
-
-/// The memtables and tables of a keyspace.
-struct Pinned {
-    newest: Arc<Memtable>,
-    /// A closure, because fjall does not export the type that it holds.
-    rows: Box<dyn Fn(&Keys) -> Rows<'_> + Send + Sync>,
-}
-
-impl Pinned {
-    fn of(keyspace: &Keyspace, seqno: SeqNo) -> Self {
-        let all = keyspace.tree.get_version_history_lock().latest_version();
-        let newest = Arc::clone(&all.active_memtable);
-        Self {
-            newest,
-            rows: Box::new(move |keys| Box::new(Tree::create_internal_range(all.clone(), keys, seqno, None))),
-        }
-    }
-}
 
 impl fmt::Debug for FjallReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FjallReader").field("seqno", &self.0.seqno).finish_non_exhaustive()
+        f.debug_struct("FjallReader").finish_non_exhaustive()
     }
 }
 
@@ -87,27 +64,30 @@ fn report(path: &Path, error: &str) -> String {
 impl FjallReader {
     /// No batch may be written meanwhile.
     pub(super) fn new(store: &StateStore) -> Self {
-        let (keyspaces, seqno) = (Arc::clone(&store.keyspaces), store.database.seqno());
+        let (keyspaces, seqno) = (Arc::clone(&store.keyspaces), engine::next_seqno(&store.database));
         let pinned = [Table::Meta, Table::Revisions, Table::IndexLog]
             .map(|table| Pinned::of(keyspaces.of(table), seqno));
         // The files are listed second, so each row after the last file is in a pinned memtable.
         let files = store.files.borrow_mut().update(&keyspaces);
-        Self(Arc::new(Inner { pinned, seqno, files, keyspaces, _reads: Arc::clone(&store.readers) }))
+        Self(Arc::new(Inner { pinned, files, keyspaces, _reads: Arc::clone(&store.readers) }))
     }
 
     /// Visits rows of a table that were read from the file or directory `path`. Breaks if the visitor does.
     fn visit(
         &self,
         (table, path): (Table, &Path),
-        rows: impl IntoIterator<Item = lsm_tree::Result<InternalValue>>,
+        rows: impl IntoIterator<Item = Row>,
         visit: Visit<'_>,
     ) -> Result<ControlFlow<()>, ReadFailed> {
         for row in rows {
-            let InternalValue { key, value } = row.map_err(fjall::Error::from).map_err(|error| {
+            let (key, value) = row.map_err(|error| {
                 let reason = report(path, &describe(&error));
                 if is_damage(&error) { ReadFailed::Damaged(reason) } else { ReadFailed::Rejected(reason) }
             })?;
-            let key = if table == Table::Revisions { row_key(&key.user_key) } else { &key.user_key };
+            if table == Table::Revisions && is_filler(&key) {
+                continue;
+            }
+            let key = if table == Table::Revisions { row_key(&key) } else { &key };
             let value = self.0.keyspaces.unseal(table, key, value.into()).ok_or_else(|| {
                 ReadFailed::Damaged(report(
                     path,
@@ -123,28 +103,28 @@ impl FjallReader {
     }
 
     fn scan_pinned(&self, table: Table, keys: &Keys, visit: Visit<'_>) -> Result<(), ReadFailed> {
-        let rows = (self.0.pinned[table as usize].rows)(keys);
-        self.visit((table, self.0.keyspaces.of(table).path()), rows, visit).map(drop)
+        let rows = self.0.pinned[table as usize].range(keys);
+        self.visit((table, Inside(self.0.keyspaces.of(table)).path()), rows, visit).map(drop)
     }
 }
 
 impl StateReader for FjallReader {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, ReadFailed> {
-        let Inner { pinned, seqno, files, keyspaces, .. } = &*self.0;
+        let Inner { pinned, files, keyspaces, .. } = &*self.0;
         let mut found = None;
         let keep: Visit<'_> = &mut |_, value| {
-            found = Some(value);
+            // A slice would keep its whole block in memory.
+            found = Some(if value.len() < BLOCK_BYTES { Bytes::copy_from_slice(&value) } else { value });
             ControlFlow::Break(())
         };
         let id = parse_revision_key(key).filter(|_| table == Table::Revisions);
         if let Some(file) =
             id.and_then(|id| files.parts.get(files.parts.partition_point(|file| file.part.last < id)))
         {
-            // The hash is only for filters, which these files lack.
-            let row = file.table.get(&stored_key(file.number, key), SeqNo::MAX, 0).transpose();
-            let _ = self.visit((table, file.table.path.as_path()), row, keep)?;
-        } else if let Some(row) = id.and_then(|_| pinned[table as usize].newest.get(key, *seqno)) {
-            let _ = self.visit((table, keyspaces.revisions.path()), [Ok(row)], keep)?;
+            let _ =
+                self.visit((table, file.file.path()), file.file.get(&stored_key(file.number, key)), keep)?;
+        } else if let Some(row) = id.and_then(|_| pinned[table as usize].get_newest(key)) {
+            let _ = self.visit((table, Inside(&keyspaces.revisions).path()), [row], keep)?;
         } else {
             self.scan_pinned(table, &(Bound::Included(key.into()), Bound::Included(key.into())), keep)?;
         }
@@ -176,13 +156,10 @@ impl StateReader for FjallReader {
             if !is_before_end(&revision_key(file.part.first)) {
                 return Ok(());
             }
-            let rows = file
-                .table
-                .range((Bound::Included(stored_key(file.number, start).into()), bound(file.number)));
+            let rows =
+                file.file.range((Bound::Included(stored_key(file.number, start).into()), bound(file.number)));
             let last = revision_key(file.part.last);
-            if self.visit((table, file.table.path.as_path()), rows, visit)?.is_break()
-                || !is_before_end(&last)
-            {
+            if self.visit((table, file.file.path()), rows, visit)?.is_break() || !is_before_end(&last) {
                 return Ok(());
             }
             from = Bound::Excluded(last.into());

@@ -104,6 +104,11 @@ impl Receiver {
         log_failure(StateStore::delete(&self.directories.path(state)));
     }
 
+    /// Whether [`Self::sweep`] has nothing to do.
+    pub(super) const fn is_idle(&self) -> bool {
+        self.obsolete.is_empty()
+    }
+
     /// Deletes previous states that have no reader.
     pub(super) fn sweep(&mut self) {
         self.obsolete.retain(|(path, readers)| {

@@ -12,6 +12,7 @@
 //! sequence number u64. All numbers are little-endian, and all checksums are XXH3 of a whole file.
 
 use super::{StateError, VALUE_KEYSPACES, failed, reader::read_each, task::Stop};
+use crate::storage::budget::{DISK_BUDGET, Urgency};
 use std::{
     fs::{self, File},
     io::{self, Read},
@@ -76,28 +77,33 @@ pub fn check(store: &Path, progress: &dyn Fn(usize)) -> io::Result<Vec<String>> 
 ///
 /// The tables of a keyspace of values are returned instead if they have more than `checked_bytes`. Until
 /// [`check_later`] has read them, the comparison of each row with the index keeps wrong data from clients.
-pub(super) fn check_at_start(store: &Path, checked_bytes: u64) -> Result<Vec<Unchecked>, StateError> {
-    let mut unchecked = Vec::new();
+/// The second result has the changed tables of values that may be [mended](super::mending).
+pub(super) fn check_at_start(
+    store: &Path,
+    checked_bytes: u64,
+) -> Result<(Vec<Unchecked>, Vec<PathBuf>), StateError> {
+    let (mut unchecked, mut damaged) = (Vec::new(), Vec::new());
     for (keyspace, current) in keyspaces(store).map_err(failed("read the keyspaces of", store))? {
         let tables = tables_of(&keyspace, &current, &|_| {})
             .map_err(failed("read the list of tables in", &keyspace))?
             .or_else(|damage| damage.refuse().map(|()| Vec::new()))?;
         let bytes: u64 = tables.iter().flat_map(|(table, _)| table.metadata()).map(|file| file.len()).sum();
-        let may_wait =
-            bytes > checked_bytes && VALUE_KEYSPACES.iter().any(|id| keyspace.ends_with(id.to_string()));
-        let waiting = read_each(&tables, |(table, checksum)| {
-            // fjall reads the end of each table when it opens the store.
-            if may_wait && sfa::Reader::new(table).is_ok() {
-                return Ok(Some((table.clone(), *checksum)));
-            }
-            require_unchanged(table, *checksum).map(|()| None)
+        let has_values = VALUE_KEYSPACES.iter().any(|id| keyspace.ends_with(id.to_string()));
+        // fjall reads the end of each table when it opens the store.
+        let can_open = |table| has_values && sfa::Reader::new(table).is_ok();
+        let (waiting, due): (Vec<_>, Vec<_>) =
+            tables.into_iter().partition(|(table, _)| bytes > checked_bytes && can_open(table.clone()));
+        let changed = read_each(&due, |(table, checksum)| match require_unchanged(table, *checksum) {
+            Err(StateError::Lost(_)) if can_open(table.clone()) => Ok(Some(table.clone())),
+            checked => checked.map(|()| None),
         })?;
-        unchecked.extend(waiting.into_iter().flatten());
+        unchecked.extend(waiting);
+        damaged.extend(changed.into_iter().flatten());
     }
-    Ok(unchecked)
+    Ok((unchecked, damaged))
 }
 
-/// Checks tables while the member serves. It uses the disk for at most a quarter of the time.
+/// Checks tables while the member serves.
 pub(super) fn check_later(tables: Vec<Unchecked>, stop: &Stop) -> Result<(), StateError> {
     for (table, checksum) in tables {
         let begun = Instant::now();
@@ -107,7 +113,7 @@ pub(super) fn check_later(tables: Vec<Unchecked>, stop: &Stop) -> Result<(), Sta
             }
             checked => checked?,
         }
-        if stop.wait(begun.elapsed() * 3) {
+        if stop.wait(DISK_BUDGET.pause_after(begun, Urgency::Calm)) {
             break;
         }
     }
@@ -212,7 +218,7 @@ fn number<const N: usize>(fields: &mut &[u8]) -> Option<u128> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::state::{StateError, StateStore};
+    use crate::storage::state::{StateError, StateStore, engine::Inside};
     use quorate_config::memory::MemoryBudget;
     use std::collections::BTreeSet;
 
@@ -291,8 +297,8 @@ mod tests {
             let store = StateStore::open(root.path(), MemoryBudget::default(), None).unwrap();
             let keyspace = &store.keyspaces.meta;
             keyspace.insert(&key[..], &key[..]).unwrap();
-            keyspace.rotate_memtable_and_wait().unwrap();
-            (root, keyspace.path().join("tables/0"))
+            Inside(keyspace).flush(&store.database).unwrap();
+            (root, Inside(keyspace).path().join("tables/0"))
         });
         fs::copy(other, &own).unwrap();
         assert_lost(root.path(), &own);

@@ -41,6 +41,11 @@ impl Task {
         task.take_if(has_ended).map_or(Ok(()), |mut task| task.end())
     }
 
+    /// Stops a task, and returns its error.
+    pub fn finish(task: &mut Option<Self>) -> Result<(), StateError> {
+        task.take().map_or(Ok(()), |mut task| task.end())
+    }
+
     fn end(&mut self) -> Result<(), StateError> {
         let Some((alive, thread)) = self.running.take() else { return Ok(()) };
         drop(alive);

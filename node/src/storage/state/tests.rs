@@ -3,6 +3,7 @@ mod cleaning;
 use super::*;
 use crate::storage::{data_dir::StateDirectories, encryption::tests::data_key};
 use bytes::Bytes;
+use fjall::AbstractTree as _;
 use quorate_core::{
     member::{StoreDone, StoreWork},
     storage::{StateReader, Table, WriteBatch, revision_key},

@@ -1,25 +1,24 @@
 //! Writes to one state store, and runs the tasks that check and clean its files.
 
 use super::{
-    StateError, StateStore, cleaner, created_memtable_bytes, move_files_down, parts, tables, task::Task,
+    Defragmented, StateError, StateStore, Unfinished, awaits_flush, cleaner,
+    engine::{self, Inside},
+    filler::Fillers,
+    parts, tables,
+    task::Task,
 };
 use bytes::Bytes;
-use fjall::{AbstractTree, Keyspace, PersistMode};
 use quorate_core::{
     kv::mvcc::Cleaning,
     storage::{RowOp, Table, WriteBatch},
     types::BatchNumber,
 };
-use std::{sync::Arc, thread, time::Duration};
+use std::sync::Arc;
 
-/// Writes wait while a keyspace has this many full memtables. fjall's own limit is higher, and does not count
-/// the growth of a full memtable while its thread is busy.
-const FULL_MEMTABLES_MAX: usize = 2;
 /// While fjall is idle, a row of the second size turns a memtable of the first size into a file. Such rows
 /// fill a memtable several times a second, and the log waits for the disk during the sync of each file.
 const EARLY_FLUSH_BYTES: u64 = 2 << 20;
 const EARLY_FLUSH_ROW_BYTES: usize = 256 << 10;
-const FLUSH_PAUSE: Duration = Duration::from_millis(1);
 
 /// The fields are dropped in this order, so the tasks end before the store is closed.
 pub(super) struct StateWriter {
@@ -28,11 +27,12 @@ pub(super) struct StateWriter {
     /// The next work of the cleaner. A newer one replaces it.
     cleaning: Option<Cleaning>,
     pub store: StateStore,
+    fillers: Fillers,
     written: BatchNumber,
     /// By table, the last key of those that are only appended to.
     last_keys: [Bytes; 3],
     /// The files for which [`Self::tend`] has last returned `true`.
-    reported_lists: [u64; 3],
+    reported_lists: ([u64; 3], u64),
 }
 
 impl StateWriter {
@@ -43,8 +43,20 @@ impl StateWriter {
                 last_keys[table as usize] = Bytes::copy_from_slice(&row.key()?);
             }
         }
-        let (written, reported_lists) = (BatchNumber::default(), store.keyspaces.list_numbers());
-        Ok(Self { checker: None, cleaner: None, cleaning: None, store, written, last_keys, reported_lists })
+        let (written, reported_lists) = (
+            BatchNumber::default(),
+            (store.keyspaces.list_numbers(), Inside(&store.keyspaces.meta).list_number()),
+        );
+        Ok(Self {
+            checker: None,
+            cleaner: None,
+            cleaning: None,
+            store,
+            fillers: Fillers::default(),
+            written,
+            last_keys,
+            reported_lists,
+        })
     }
 
     /// Writes rows atomically, without a sync.
@@ -62,7 +74,13 @@ impl StateWriter {
                     large_rows +=
                         usize::from(table == Table::Revisions && value.len() > EARLY_FLUSH_ROW_BYTES);
                     // Unless the value is encrypted, this is the same allocation that readers have in memory.
-                    batch.insert(keyspaces.of(table), key.clone(), keyspaces.seal(table, &key, value));
+                    let value = keyspaces.seal(table, &key, value);
+                    if table == Table::Revisions
+                        && let Some((key, filler)) = self.fillers.before(&key, value.len())
+                    {
+                        batch.insert(&keyspaces.revisions, key, filler);
+                    }
+                    batch.insert(keyspaces.of(table), key.clone(), value);
                     self.last_keys[table as usize] = key;
                 }
                 RowOp::Put { table, key, .. } | RowOp::Delete { table, key } => {
@@ -83,22 +101,16 @@ impl StateWriter {
         }
         batch.commit()?;
         self.written = number;
-        move_files_down(&keyspaces.revisions)?;
+        let (database, revisions) = (&self.store.database, Inside(&keyspaces.revisions));
+        revisions.move_files_down()?;
         // fjall flushes a full memtable only after a write to it. After a restart, another one may be full.
-        while written.into_iter().flatten().any(awaits_flush) {
-            // This returns an error if fjall's thread has failed.
-            self.store.database.persist(PersistMode::Buffer)?;
-            thread::sleep(FLUSH_PAUSE);
-        }
-        let revisions = &keyspaces.revisions;
+        engine::wait_while(database, || written.into_iter().flatten().any(awaits_flush))?;
         // Several of them in one batch show that this thread is behind already.
         if large_rows == 1
-            && revisions.sealed_memtable_count() == 0
-            && revisions.tree.active_memtable().size() > EARLY_FLUSH_BYTES
+            && revisions.full_memtables() == 0
+            && revisions.memtable_bytes() > EARLY_FLUSH_BYTES
         {
-            // fjall's thread may have made its own sync already, and would then flush batches that are not durable.
-            self.store.database.persist(PersistMode::SyncData)?;
-            revisions.rotate_memtable()?;
+            revisions.begin_flush(database)?;
         }
         Ok(number)
     }
@@ -111,6 +123,21 @@ impl StateWriter {
     /// The next [`Self::tend`] without a running cleaner begins this work.
     pub fn clean(&mut self, cleaning: Cleaning) {
         self.cleaning = Some(cleaning);
+    }
+
+    /// Leaves no compacted value in any file. `cleaning` must know all rows that were written. Writes wait until
+    /// the journal is empty.
+    pub fn defragment(&mut self, cleaning: Cleaning, done: Defragmented) -> Result<(), StateError> {
+        Task::finish(&mut self.cleaner)?;
+        self.cleaning = None;
+        let Some(rest) = self.store.begin_defragmentation(&cleaning)? else {
+            let _ = done.send(Err(Unfinished::NoSpace));
+            self.clean(cleaning);
+            return Ok(());
+        };
+        let keyspaces = Arc::clone(&self.store.keyspaces);
+        self.cleaner = Some(Task::start("cleaner", move |stop| rest.run(&keyspaces, done, stop))?);
+        Ok(())
     }
 
     /// Starts and ends tasks, and deletes files that have no reader. Returns whether the files have changed, so
@@ -132,7 +159,8 @@ impl StateWriter {
         }
         let files = self.store.files.get_mut();
         files.update(&self.store.keyspaces);
-        Ok(std::mem::replace(&mut self.reported_lists, files.numbers) != files.numbers)
+        let lists = (files.numbers, Inside(&self.store.keyspaces.meta).list_number());
+        Ok(std::mem::replace(&mut self.reported_lists, lists) != lists)
     }
 
     /// Whether [`Self::tend`] has nothing to do until the next write or cleaning.
@@ -144,13 +172,6 @@ impl StateWriter {
 /// Whether a row may be appended after the key `last`. A received snapshot can have any rows.
 fn follows(table: Table, last: &[u8], key: &[u8]) -> bool {
     key > last && key.len() == if table == Table::Revisions { parts::KEY_BYTES } else { size_of::<u64>() }
-}
-
-/// Whether the next write must wait for fjall's thread. Each write to a full memtable queues a request for that
-/// thread, which also sends requests to itself. With 1,000 requests in the queue, it would wait forever.
-fn awaits_flush(keyspace: &Keyspace) -> bool {
-    keyspace.sealed_memtable_count() >= FULL_MEMTABLES_MAX
-        || keyspace.tree.active_memtable().size() > created_memtable_bytes(keyspace)
 }
 
 /// A key with its new value; `None` deletes it.

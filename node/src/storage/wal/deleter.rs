@@ -3,7 +3,10 @@
 //! them in small steps, and the log is synced between two steps.
 
 use super::{WalError, failed, free_bytes};
-use crate::storage::durable::sync_directory;
+use crate::storage::{
+    budget::{DISK_BUDGET, Urgency},
+    durable::sync_directory,
+};
 use std::{
     collections::VecDeque,
     fs::{self, OpenOptions},
@@ -76,8 +79,7 @@ fn shrink(path: &Path) -> io::Result<()> {
     for step in (0..found.len().div_ceil(STEP_BYTES)).rev() {
         let begun = Instant::now();
         file.set_len(step * STEP_BYTES)?;
-        // The log gets the disk for half of the time.
-        thread::sleep(begun.elapsed());
+        thread::sleep(DISK_BUDGET.pause_after(begun, Urgency::Urgent));
     }
     Ok(())
 }

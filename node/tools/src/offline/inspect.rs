@@ -88,7 +88,8 @@ fn read(source: &Source<'_>, directory: &DataDir, progress: Progress<'_>, report
     let damaged_files = check_files(&original, &|bytes| progress("tables of the state store", bytes))
         .with_context(|| format!("cannot read {}", original.display()))?;
     let summary = check_rows(&mut found, progress);
-    let is_hidden = !damaged_files.is_empty() && found.state.is_ok();
+    let is_mended = found.state.as_ref().is_ok_and(|state| state.store.is_mended);
+    let is_hidden = !damaged_files.is_empty() && found.state.is_ok() && !is_mended;
     if is_hidden {
         found.state = Err(ReadFailed::Damaged(damaged_files.join(", ")));
     }
@@ -105,6 +106,10 @@ fn read(source: &Source<'_>, directory: &DataDir, progress: Progress<'_>, report
             ". A start may not notice this damage: move {} out of the data directory first",
             original.display()
         );
+    }
+    if is_mended {
+        let text = "no needed value is affected, and the member replaces the file when it finds the damage";
+        report.find(Severity::Repairable, format!("{}: {text}", damaged_files.join(", ")));
     }
     if let Some(own) = own
         && let Some(conflict) = owner::conflict(source.root, own)?

@@ -27,7 +27,7 @@ fn start_and_stop(root: &Path) -> Identity {
 fn empty_state() -> EtcdState {
     let (home, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
     start_and_stop(home.path());
-    export::export(&source(home.path()), Versions::of_release("3.7").unwrap(), file.path()).unwrap();
+    export::export(&source(home.path()), Versions::of_release("3.7").unwrap(), false, file.path()).unwrap();
     EtcdState::read(&DatabaseFile::database(file.path(), None).unwrap()).unwrap()
 }
 

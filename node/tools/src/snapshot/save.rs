@@ -50,6 +50,9 @@ pub struct Options {
     /// File with the master keys, if the stopped member ran with --encryption-key-file
     #[arg(long, value_name = "FILE", requires = "data_dir")]
     encryption_key_file: Option<PathBuf>,
+    /// If values of the stopped member are damaged: list their keys, and save all other keys without history
+    #[arg(long, requires = "data_dir")]
+    salvage: bool,
 }
 
 pub async fn run(connection: &Connection, options: &Options) -> Result<()> {
@@ -76,7 +79,10 @@ async fn write(connection: &Connection, options: &Options, path: &Path) -> Resul
     let versions = Versions::of_release(release.unwrap_or(newest)).context("unknown release of etcd")?;
     if let Some(root) = &options.data_dir {
         let (wal, encryption_key_file) = (options.wal_dir.as_deref(), options.encryption_key_file.as_deref());
-        let exported = export(&Source { root, wal, encryption_key_file }, versions, path)?;
+        let exported = export(&Source { root, wal, encryption_key_file }, versions, options.salvage, path)?;
+        for key in &exported.lost_keys {
+            print_line(format_args!("Lost key: {}", key.escape_ascii()))?;
+        }
         if let Some(reason) = exported.without_log {
             report(format_args!(
                 "writes after revision {} may be missing, because not all of the log could be applied to the \

@@ -212,6 +212,7 @@ fn symptoms<B: Backend>(service: &Service<B>, quota_bytes: i64) -> Symptoms {
     Symptoms {
         is_superseded: view.is_superseded(),
         restored: view.lineage().forks.first().map(|fork| (age_ms, fork.revision.0)),
+        history: view.history_size(),
         shortage: raft.shortage,
         trouble: raft.trouble,
         log_blocked_ms: service.server.log_control().map_or(0, |log| milliseconds((log.blocked_for)())),

@@ -62,7 +62,8 @@ fn read<B: Backend>(backend: &B, server: &ServerContext, at_ms: u64, memory_byte
             .filter(|(limit, _)| OVERLOAD.contains(limit))
             .map(|(_, count)| count)
             .sum(),
-        paced: rejections.delays(Limit::Pacing),
+        bulk_waits: rejections.delays(Limit::LargeWrites) + rejections.delays(Limit::LongWork),
+        compact_revision: backend.current().compact_revision().0,
         wal_progress,
         leader_changes: status.raft.leader_changes,
         commit_index: status.raft.committed.0,

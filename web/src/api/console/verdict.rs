@@ -32,6 +32,7 @@ pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
         availability::members_down(evidence),
         availability::members_unstarted(evidence),
         capacity::disks(evidence, true),
+        capacity::memory(evidence),
         availability::diverged(evidence),
         speed::slow_disks(evidence),
         availability::disconnected(evidence),
@@ -52,6 +53,7 @@ pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
     }
     findings.extend(capacity::quota(evidence));
     findings.extend(capacity::disks(evidence, false));
+    findings.extend(capacity::history(evidence));
     findings.extend(speed::blocked_logs(evidence));
     findings.extend(capacity::certificates(evidence));
     findings.extend(durability::backup(evidence));

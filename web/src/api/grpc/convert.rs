@@ -3,34 +3,22 @@
 use crate::{
     api_error::{ApiError, ErrorReply},
     backend::Status,
-    proto::{
-        encoded,
-        etcdserverpb::{
-            self as pb, AlarmMember, AlarmType, compare::TargetUnion, range_request,
-            request_op::Request as RequestKind, watch_create_request::FilterType,
-        },
-        mvccpb::event::EventType,
+    proto::etcdserverpb::{
+        self as pb, AlarmMember, AlarmType, compare::TargetUnion, range_request,
+        request_op::Request as RequestKind, watch_create_request::FilterType,
     },
     service::header,
 };
 use bytes::Bytes;
 use quorate_core::{
     command::{
-        Alarm, AlarmKind, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Member, Op,
-        OpReply, Put, PutReply, Range, RangeReply, RequestError, SortOrder, SortTarget, Txn, TxnReply,
+        Alarm, AlarmKind, Compare, CompareResult, CompareTarget, DeleteRange, Member, Op, Put, Range,
+        RequestError, SortOrder, SortTarget, Txn,
     },
-    kv::{
-        auth::Caller,
-        mvcc::{EncodedKeyValue, EventKind},
-    },
+    kv::auth::Caller,
     types::{KeyRange, LeaseId, Revision, WatchId},
-    watch::{Canceled, WatchEvent, WatchLimit, WatchRequest, WatchResponse},
+    watch::{Canceled, WatchLimit, WatchRequest, WatchResponse},
 };
-
-/// Removes the wrapper of core's encoded key-values.
-fn unwrap_all(kvs: Vec<EncodedKeyValue>) -> Vec<Bytes> {
-    kvs.into_iter().map(|kv| kv.0).collect()
-}
 
 pub(crate) fn range(request: pb::RangeRequest) -> Result<Range, RequestError> {
     if request.key.is_empty() {
@@ -184,35 +172,6 @@ fn compare_target(target: pb::compare::CompareTarget, value: Option<TargetUnion>
     }
 }
 
-/// Inside a transaction, headers contain only a revision.
-#[expect(clippy::unnecessary_wraps, reason = "the field it goes into is optional on the wire")]
-pub(crate) fn inner_header(revision: Revision) -> Option<pb::ResponseHeader> {
-    Some(pb::ResponseHeader { revision: revision.0, ..Default::default() })
-}
-
-/// Leaves out key-values that are unread.
-pub(crate) fn response(header: Option<pb::ResponseHeader>, reply: OpReply) -> encoded::Response {
-    match reply {
-        OpReply::Range(RangeReply { kvs, more, count, .. }) => {
-            encoded::Response::Range(encoded::RangeResponse { header, kvs: unwrap_all(kvs), more, count })
-        }
-        OpReply::Put(PutReply { prev_kv, .. }) => {
-            encoded::Response::Put(encoded::PutResponse { header, prev_kv: prev_kv.map(|kv| kv.0) })
-        }
-        OpReply::DeleteRange(DeleteRangeReply { deleted, prev_kvs, .. }) => {
-            let prev_kvs = unwrap_all(prev_kvs);
-            encoded::Response::DeleteRange(encoded::DeleteRangeResponse { header, deleted, prev_kvs })
-        }
-        OpReply::Txn(TxnReply { succeeded, responses, .. }) => {
-            let op = |op: OpReply| encoded::ResponseOp {
-                response: Some(response(inner_header(op.revision()), op)),
-            };
-            let responses = responses.into_iter().map(op).collect();
-            encoded::Response::Txn(encoded::TxnResponse { header, succeeded, responses })
-        }
-    }
-}
-
 /// As in etcd, an empty key means the smallest possible one.
 pub(crate) fn watch_request(request: pb::WatchCreateRequest) -> WatchRequest {
     let filtered = |filter: FilterType| request.filters.contains(&filter.into());
@@ -232,7 +191,8 @@ pub(crate) fn watch_request(request: pb::WatchCreateRequest) -> WatchRequest {
     }
 }
 
-pub(crate) fn watch_response(status: &Status, response: &WatchResponse) -> encoded::WatchResponse {
+/// Without the events.
+pub(crate) fn watch_head(status: &Status, response: &WatchResponse) -> pb::WatchResponse {
     let (compact_revision, reason) = match &response.canceled {
         None | Some(Canceled::Requested) => (0, String::new()),
         Some(Canceled::Compacted(floor)) => (floor.0, String::new()),
@@ -257,12 +217,12 @@ pub(crate) fn watch_response(status: &Status, response: &WatchResponse) -> encod
     };
     // After a compaction the header must have no revision, because clients would resume from it and miss
     // events.
-    let revision = match (compact_revision, response.events.is_empty()) {
+    let revision = match (compact_revision, response.events.is_empty() && response.unread.is_none()) {
         (0, true) => response.revision,
         (0, false) => response.store_revision,
         _ => Revision(0),
     };
-    encoded::WatchResponse {
+    pb::WatchResponse {
         header: Some(header(status, revision)),
         watch_id: response.watch.0,
         created: response.created,
@@ -270,19 +230,7 @@ pub(crate) fn watch_response(status: &Status, response: &WatchResponse) -> encod
         compact_revision,
         cancel_reason: reason,
         fragment: response.fragment,
-        events: response.events.iter().map(event).collect(),
-    }
-}
-
-pub(super) fn event(event: &WatchEvent) -> encoded::Event {
-    let kind = match event.kind {
-        EventKind::Put => EventType::Put,
-        EventKind::Delete => EventType::Delete,
-    };
-    encoded::Event {
-        r#type: kind.into(),
-        kv: Some(event.kv.0.clone()),
-        prev_kv: event.prev_kv.as_ref().map(|kv| kv.0.clone()),
+        events: Vec::new(),
     }
 }
 

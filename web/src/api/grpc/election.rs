@@ -137,7 +137,7 @@ struct Leaders<B> {
     name: Bytes,
     observation: Observation,
     /// `None` if the current leader must be read first.
-    changes: Option<Changes>,
+    changes: Option<Changes<B>>,
 }
 
 impl<B: Backend> Leaders<B> {

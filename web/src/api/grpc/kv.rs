@@ -1,23 +1,22 @@
 //! KV: validates requests, serves reads, proposes writes, and returns the replies.
 
-pub(crate) mod slices;
-
 use crate::{
-    api::grpc::{convert, responses::Responses},
+    api::grpc::{
+        convert,
+        responses::{Piece, Responses},
+    },
     api_error::ApiError,
     backend::{Backend, Consistency},
+    encode::{Format, Message, slices::Body},
     limits::{UNCOUNTED_BYTES, pool::Pool},
     observe::{
+        call_record::Step,
         load::keys::{Keys, Outcome},
         metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
-        record::Record,
     },
-    proto::{
-        encoded::{self, Response},
-        etcdserverpb as pb,
-    },
+    proto::etcdserverpb as pb,
     runtime::now,
-    service::{Call, INLINE_BYTES, SLICE_BYTES, Service, WHOLE_RESPONSE_BYTES, paced_slices},
+    service::{Call, INLINE_BYTES, SLICE_BYTES, Service, WHOLE_RESPONSE_BYTES, first_bulk_slice},
 };
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use prost::Message as _;
@@ -27,7 +26,6 @@ use quorate_core::{
     machine::View,
     types::Revision,
 };
-use slices::Slices;
 use std::sync::Arc;
 use tonic::Status;
 
@@ -36,25 +34,25 @@ const CHUNK_BYTES: u64 = 128 << 10;
 /// The size of a long reply is estimated from this many keys.
 const SAMPLED_KEYS: i64 = 64;
 
+/// A `RangeStreamResponse`. On the wire, a field of bytes looks like an embedded message.
+#[derive(prost::Message)]
+struct Chunk {
+    #[prost(bytes = "bytes", tag = "1")]
+    range_response: bytes::Bytes,
+}
+
 impl<B: Backend> Service<B> {
     pub(crate) async fn range(&self, request: pb::RangeRequest, call: &Call) -> Result<OpReply, ApiError> {
         let range = self.validate_range(request, call)?;
-        let mut record = self.record(RequestKind::Range, KeyPrefix::new(&range.range.key), call);
-        let mut counting = self.count(Keys::at(&range.range.key), call);
+        let key = &range.range.key;
+        let mut step = self.step(RequestKind::Range, KeyPrefix::new(key), call).with_keys(Keys::at(key));
         let reply = async {
-            let view = self.range_view(&range, &mut record).await?;
-            let range_begun = *record.range_begun.insert(now());
-            let waited = (!range.serializable).then(|| range_begun - call.begun);
-            let reply = self.evaluate(view, Op::Range(range), INLINE_BYTES, call).await?;
-            // Long lists must not cause their own pacing.
-            if let Some(waited) = waited.filter(|_| reply.is_complete()) {
-                self.server.limits().observe_small(false, waited);
-            }
-            Ok(reply)
+            let view = self.range_view(&range, &mut step).await?;
+            step.range_begun = Some(now());
+            self.evaluate(view, Op::Range(range), INLINE_BYTES, call).await
         };
         let reply = reply.await;
-        counting.end(reply.as_ref().map_or(Outcome::Failed, Outcome::of_op));
-        record.end(reply)
+        step.end(reply, Outcome::of_op)
     }
 
     /// Evaluates a read, with at most `reply_bytes` in its reply. The worker tries it first. If one slice is
@@ -109,23 +107,19 @@ impl<B: Backend> Service<B> {
             let _sorting = sorting.wait_for(sort_bytes).await;
             read.await
         };
-        Ok(Box::pin(call.in_turns(&self.server, paced_slices(reply_bytes), work.boxed())).await??)
+        Ok(Box::pin(call.in_turns(&self.server, first_bulk_slice(reply_bytes), work.boxed())).await??)
     }
 
     /// The gRPC response with a reply.
     pub(super) fn respond(&self, reply: OpReply, call: &Call) -> Result<Responses, ApiError> {
-        let header = self.header(reply.revision());
-        if !reply.is_complete() {
-            let slices = Slices::protobuf(header, reply);
-            return Responses::in_pieces(slices.bytes, slices.frames(self, call).err_into().boxed());
-        }
-        let count = |bytes| self.server.limits().count_response(call.connection.as_ref(), bytes);
-        match convert::response(header, reply) {
-            Response::Range(response) => Responses::one(&response, count),
-            Response::Put(response) => Responses::one(&response, count),
-            Response::DeleteRange(response) => Responses::one(&response, count),
-            Response::Txn(response) => Responses::one(&response, count),
-        }
+        let message = Message::of_reply(Format::Protobuf, self.header(reply.revision()), reply)?;
+        Ok(match message.into_body(self, || call.clone()) {
+            Body::Whole(bytes) => {
+                let permit = self.server.limits().count_response(call.connection.as_ref(), bytes.len());
+                Responses::whole(bytes, permit)
+            }
+            Body::Pieces(pieces) => Responses::in_pieces(pieces.map_ok(Piece::within).err_into().boxed()),
+        })
     }
 
     /// Streams a range in chunks that all belong to one revision. As in etcd, the stream ends if that revision is
@@ -142,13 +136,14 @@ impl<B: Backend> Service<B> {
         if range.is_filtered() {
             return Err(ApiError::StreamFiltered);
         }
-        let mut counting = self.count(Keys::at(&range.range.key), call);
-        let view = self.range_view(&range, &mut Record::begin(&self.server, call, None)).await?;
+        let mut step = Step::begin(&self.server, call, None).with_keys(Keys::at(&range.range.key));
+        let view = self.range_view(&range, &mut step).await?;
         let revision = if range.revision.0 > 0 { range.revision } else { view.revision() };
         let (backend, caller, keys) = (self.backend.clone(), call.context.caller, range.range.clone());
-        let reply = self.evaluate(view, Op::Range(range), 0, call).await?;
-        counting.end(Outcome::of_op(&reply));
-        let slices = Slices::protobuf(self.header(reply.revision()), reply).stream(self, call, CHUNK_BYTES);
+        let reply = step.end(self.evaluate(view, Op::Range(range), 0, call).await, Outcome::of_op)?;
+        let OpReply::Range(reply) = reply else { unreachable!("the reply to a range") };
+        let message = Message::of_range_stream(self.header(reply.revision), reply);
+        let slices = message.into_slices(self, call.clone(), CHUNK_BYTES);
         let chunks = slices.map(move |slice| {
             let view = backend.current();
             view.auth().check_read(caller, &keys)?;
@@ -159,7 +154,7 @@ impl<B: Backend> Service<B> {
         });
         let chunks = chunks
             .map_err(Status::from)
-            .map_ok(|slice| (encoded::RangeStreamResponse { range_response: slice.response }, slice.permit));
+            .map_ok(|slice| (Chunk { range_response: slice.response }, slice.permit));
         Ok(Responses::many_with_permits(chunks))
     }
 
@@ -226,33 +221,28 @@ impl<B: Backend> Service<B> {
         Ok(convert::range(request)?)
     }
 
-    async fn range_view(
-        &self,
-        range: &Range,
-        record: &mut Record<'_>,
-    ) -> Result<Arc<View<B::Reader>>, ApiError> {
+    async fn range_view(&self, range: &Range, step: &mut Step<'_>) -> Result<Arc<View<B::Reader>>, ApiError> {
         let consistency =
             if range.serializable { Consistency::Serializable } else { Consistency::Linearizable };
-        let view = self.recorded_view(consistency, record).await?;
-        view.auth().check_read(record.call.context.caller, &range.range)?;
+        let view = self.recorded_view(consistency, step).await?;
+        view.auth().check_read(step.call.context.caller, &range.range)?;
         self.server.metrics().counters.ranges.inc();
         Ok(view)
     }
 
     async fn read_txn(&self, txn: Txn, consistency: Consistency, call: &Call) -> Result<OpReply, ApiError> {
-        let mut record = self.record(RequestKind::ReadonlyTxn, KeyPrefix::of_txn(&txn), call);
-        let mut counting = self.count(Keys::of_txn(&txn), call);
+        let mut step =
+            self.step(RequestKind::ReadonlyTxn, KeyPrefix::of_txn(&txn), call).with_keys(Keys::of_txn(&txn));
         let reply = async {
-            let view = self.recorded_view(consistency, &mut record).await?;
+            let view = self.recorded_view(consistency, &mut step).await?;
             view.check_may_read(call.context.caller, &txn)?;
             self.evaluate(view, Op::Txn(txn), UNCOUNTED_BYTES as u64, call).await
         };
         let reply = reply.await;
-        counting.end(reply.as_ref().map_or(Outcome::Failed, Outcome::of_op));
         if let Ok(OpReply::Txn(reply)) = &reply {
             self.server.metrics().counters.ranges.inc_by(reply.responses.len() as u64);
         }
-        record.end(reply)
+        step.end(reply, Outcome::of_op)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
     },
     proto::etcdserverpb as pb,
     runtime::{sleep_until, spawn},
-    service::{Call, Service},
+    service::{Call, INLINE_BYTES, Service},
 };
 use bytes::Bytes;
 use quorate_core::{
@@ -16,9 +16,10 @@ use quorate_core::{
     kv::{
         auth::Caller,
         lock_queue::{Acquisition, Ownership, Waiter, WaiterEffect, WaiterInput},
+        mvcc::Meter,
     },
     types::{KeyRange, LeaseId, Revision},
-    watch::{Canceled, WatchEvent, WatchRequest},
+    watch::{Canceled, UnreadEvents, WatchEvent, WatchRequest},
 };
 use std::{collections::VecDeque, time::Instant};
 use tokio::sync::oneshot;
@@ -141,21 +142,25 @@ async fn until(deadline: Option<Instant>) {
 }
 
 /// Changes of some keys, from a watch stream of this member.
-pub(super) struct Changes {
+pub(super) struct Changes<B> {
+    backend: B,
     /// The caller needs permission to read the watched keys.
     caller: Caller,
     sender: WatchSender,
     receiver: WatchReceiver,
     /// Events, each with the revision that etcd would put in the header of its response.
     events: VecDeque<(Revision, WatchEvent)>,
+    /// The rest of a large response, with the same revision.
+    unread: Option<(Revision, Box<UnreadEvents>)>,
     /// Size of the response that contains these events.
     taken_bytes: usize,
 }
 
-impl Changes {
-    pub fn open<B: Backend>(service: &Service<B>, call: &Call) -> Self {
+impl<B: Backend> Changes<B> {
+    pub fn open(service: &Service<B>, call: &Call) -> Self {
         let (sender, receiver) = service.backend.watch(call.context);
-        Self { caller: call.context.caller, sender, receiver, events: VecDeque::new(), taken_bytes: 0 }
+        let (backend, caller) = (service.backend.clone(), call.context.caller);
+        Self { backend, caller, sender, receiver, events: VecDeque::new(), unread: None, taken_bytes: 0 }
     }
 
     pub async fn add(&self, request: WatchRequest) -> Result<(), ApiError> {
@@ -173,11 +178,21 @@ impl Changes {
             if let Some(event) = self.events.pop_front() {
                 return Ok(Some(event));
             }
+            if let Some((revision, unread)) = self.unread.as_mut().filter(|(_, unread)| unread.bytes() > 0) {
+                let (view, mut meter) = (self.backend.current(), Meter::new(INLINE_BYTES, 0));
+                match view.read_events(unread, INLINE_BYTES, &mut meter).await {
+                    Err(RequestError::ReadTooSlowly) => return Ok(None),
+                    events => self.events.extend(events?.into_iter().map(|event| (*revision, event))),
+                }
+                continue;
+            }
+            self.unread = None;
             if self.taken_bytes > 0 {
                 self.receiver.drained.add(std::mem::take(&mut self.taken_bytes));
             }
             let response = self.receiver.responses.recv().await.ok_or(RequestError::Stopped)?;
             self.taken_bytes = response.bytes();
+            self.unread = response.unread.map(|unread| (response.store_revision, unread));
             match response.canceled {
                 None => self
                     .events

@@ -8,7 +8,7 @@ use crate::{
     api_error::ApiError,
     backend::{Backend, Consistency},
     proto::etcdserverpb::{self as pb, alarm_request::AlarmAction, downgrade_request::DowngradeAction},
-    service::{Call, SLICE_BYTES, Service, header, paced_slices},
+    service::{Call, SLICE_BYTES, Service, first_bulk_slice, header},
 };
 use quorate_core::{
     command::{Alarm, AlarmChange, RequestError},
@@ -81,10 +81,11 @@ impl<B: Backend> Service<B> {
         Ok(response(revision, alarms.iter().map(convert::alarm).collect()))
     }
 
-    /// Does nothing, because the store reclaims space by itself.
+    /// The store reclaims most space by itself, but only this removes every compacted value from its files.
     pub(crate) async fn defragment(&self, call: &Call) -> Result<pb::DefragmentResponse, ApiError> {
         let begun = Instant::now();
         self.admit_root(call)?;
+        self.backend.defragment(call.context).await?;
         self.server.metrics().durations.defragmentations.observe(begun.elapsed().as_secs_f64());
         Ok(pb::DefragmentResponse { header: None })
     }
@@ -109,7 +110,7 @@ impl<B: Backend> Service<B> {
         let current = view.revision();
         let (begun, meter) = (Instant::now(), Meter::new(SLICE_BYTES, 0));
         let work = async move { view.hash_kv_in_slices(Revision(request.revision), meter).await };
-        let hash = call.in_turns(&self.server, paced_slices(0), Box::pin(work)).await??;
+        let hash = call.in_turns(&self.server, first_bulk_slice(0), Box::pin(work)).await??;
         self.server.metrics().durations.hashes_by_revision.observe(begun.elapsed().as_secs_f64());
         Ok(pb::HashKvResponse {
             header: self.header(current),

@@ -23,15 +23,13 @@ use std::{pin::Pin, sync::Arc};
 
 pub(crate) fn routes<B: Backend>(service: Service<B>) -> Routes {
     let service = Arc::new(service);
-    Routes::new(service.server.clone(), |rpc| {
-        data_method(&service, rpc).unwrap_or_else(|| other_method(&service, rpc))
-    })
+    Routes::new(&service, |rpc| data_method(&service, rpc).unwrap_or_else(|| other_method(&service, rpc)))
 }
 
 pub(crate) fn data_routes<B: Backend>(service: Service<B>) -> Routes {
     let service = Arc::new(service);
     let missing = || Method::OneRequest(Box::new(|_, _| Err(ApiError::UnknownMethod)));
-    Routes::new(service.server.clone(), |rpc| data_method(&service, rpc).unwrap_or_else(missing))
+    Routes::new(&service, |rpc| data_method(&service, rpc).unwrap_or_else(missing))
 }
 
 /// An RPC with one request. The expression is its result, as [`Responses`].
@@ -72,7 +70,7 @@ fn data_method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Option<Meth
         "etcdserverpb.KV/Compact" => unary!(service.compact),
 
         "etcdserverpb.Watch/Watch" => many_requests(service, |service, requests, call| async move {
-            Ok(Responses::of_watch(watch_responses(&service, requests.decoded(), &call)?))
+            Ok(Responses::in_pieces(watch_responses(&service, requests.decoded(), &call)?))
         }),
 
         "etcdserverpb.Lease/LeaseGrant" => unary!(service.lease_grant),
@@ -160,11 +158,11 @@ fn other_method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
 }
 
 fn one(response: &impl Message) -> Result<Responses, ApiError> {
-    Responses::one(response, |_| ResponsePermit::default())
+    Responses::one(response, ResponsePermit::default())
 }
 
 fn large(WithPermit { response, permit }: WithPermit<impl Message>) -> Result<Responses, ApiError> {
-    Responses::one(&response, |_| permit)
+    Responses::one(&response, permit)
 }
 
 /// Decodes the request, authenticates the caller, and adds the request to the record of the call.

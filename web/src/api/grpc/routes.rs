@@ -8,12 +8,12 @@ use crate::{
         timeout,
     },
     api_error::ApiError,
-    backend::Source,
+    backend::{Backend, Source},
     limits::{UNCOUNTED_BYTES, connection::Connection},
     observe::{call_record::CallRecord, metrics::rpcs::RpcId, spans::Spans},
     options::METADATA_BYTES,
     server_context::ServerContext,
-    service::Call,
+    service::{Call, Service, token},
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -28,9 +28,13 @@ pub struct Routes(Arc<Table>);
 
 struct Table {
     server: ServerContext,
+    identify: Box<Identify>,
     /// In the order of [`RpcId::all`].
     methods: Vec<Method>,
 }
+
+/// Tells a connection who its client is, from the headers of a call.
+type Identify = dyn Fn(&Connection, &HeaderMap) + Send + Sync;
 
 /// The code of an RPC, with the types of its messages erased.
 pub(super) enum Method {
@@ -53,8 +57,13 @@ impl fmt::Debug for Routes {
 }
 
 impl Routes {
-    pub(super) fn new(server: ServerContext, method_of: impl Fn(RpcId) -> Method) -> Self {
-        Self(Arc::new(Table { server, methods: RpcId::all().map(method_of).collect() }))
+    pub(super) fn new<B: Backend>(service: &Arc<Service<B>>, method_of: impl Fn(RpcId) -> Method) -> Self {
+        let (server, service) = (service.server.clone(), Arc::clone(service));
+        let identify = Box::new(move |connection: &Connection, headers: &HeaderMap| {
+            let credentials = || headers.get("token").or_else(|| headers.get("authorization"));
+            service.identify(connection, || credentials().map(|given| token(given.as_bytes())));
+        });
+        Self(Arc::new(Table { server, identify, methods: RpcId::all().map(method_of).collect() }))
     }
 
     /// Serves an HTTP/2 request. Errors are responses, too. Dropping the future or the body of the response
@@ -64,6 +73,9 @@ impl Routes {
         request: Request<Body>,
         connection: Option<Connection>,
     ) -> impl Future<Output = Response<ResponseBody>> {
+        if let Some(connection) = connection.as_ref().filter(|connection| !connection.has_user()) {
+            (self.0.identify)(connection, request.headers());
+        }
         // The call is open before the first poll, so that the host sees the right number of them.
         let permit = admit(self.0.server.limits(), connection.as_ref(), request.uri().path());
         self.serve_admitted(request, connection, permit)

@@ -1,11 +1,15 @@
 //! Watch: forwards requests to the hub, and its responses to the client.
 
 use crate::{
-    api::grpc::{convert, responses::WatchPart, watch_memory::WatchMemory, watch_slices::watch_slices},
+    api::grpc::{convert, responses::Piece, watch_memory::WatchMemory},
     api_error::ApiError,
     backend::{
         Backend, Source,
         watch_stream::{WatchReceiver, WatchSender, WatchStreamRequest},
+    },
+    encode::{
+        Format, Message,
+        slices::{Body, Pieces},
     },
     limits::connection::Connection,
     observe::{
@@ -28,9 +32,8 @@ use futures::{
 };
 use quorate_core::{
     command::RequestError,
-    machine::View,
     types::WatchId,
-    watch::{Canceled, WatchEvent, WatchLimit, WatchRequest, WatchResponse},
+    watch::{Canceled, WatchLimit, WatchRequest, WatchResponse},
 };
 use std::{pin::Pin, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
@@ -41,8 +44,8 @@ const LEADERLESS_TIMEOUTS: u32 = 3;
 /// A stream adds its events to the load in portions of this size, so that a small event takes no lock.
 const PORTION_BYTES: usize = 2 << 10;
 
-/// Responses of a watch stream.
-pub(crate) type WatchResponses = BoxStream<'static, Result<WatchPart, Status>>;
+/// The encoded responses of a watch stream: messages of gRPC, or lines of JSON for the gateway.
+pub(crate) type WatchResponses = BoxStream<'static, Result<Piece, Status>>;
 
 /// Serves one stream. It continues after the end of `requests`, because clients may send one request and then
 /// only listen.
@@ -71,7 +74,6 @@ pub(crate) fn watch_responses<B: Backend>(
         connection: call.connection.clone(),
         source: call.context.source,
         pieces: None,
-        view: None,
         watcher: Sender::new(call.context.caller, call.address()),
         uncounted_bytes: 0,
         _sender: sender,
@@ -97,9 +99,7 @@ struct WatchStream<B: Backend> {
     connection: Option<Connection>,
     source: Source,
     /// The rest of a response that is sent in slices.
-    pieces: Option<BoxStream<'static, Result<Bytes, ApiError>>>,
-    /// The state with the unread previous key-values of the next fragment.
-    view: Option<Arc<View<B::Reader>>>,
+    pieces: Option<Pieces>,
     watcher: Sender,
     /// Less than [`PORTION_BYTES`].
     uncounted_bytes: usize,
@@ -141,12 +141,12 @@ pub(super) struct Leaderless<B> {
 
 impl<B: Backend> WatchStream<B> {
     /// The stream is boxed, because it moves in and out for each response.
-    async fn next(mut self: Box<Self>) -> Result<Option<(WatchPart, Box<Self>)>, Status> {
+    async fn next(mut self: Box<Self>) -> Result<Option<(Piece, Box<Self>)>, Status> {
         if let Some(mut pieces) = self.pieces.take()
             && let Some(piece) = pieces.next().await
         {
             self.pieces = Some(pieces);
-            return Ok(Some((WatchPart::Piece(piece?), self)));
+            return Ok(Some((Piece::within(piece?), self)));
         }
         if self.taken_bytes > 0 {
             self.receiver.drained.add(std::mem::take(&mut self.taken_bytes));
@@ -168,10 +168,7 @@ impl<B: Backend> WatchStream<B> {
                 response = self.receiver.responses.recv(), if !is_stopping => {
                     let response = response.ok_or(ApiError::from(RequestError::Stopped))?;
                     self.taken_bytes = response.bytes();
-                    self.count_events(&response.events);
-                    if self.view.is_some() || response.events.iter().any(|event| event.unread_bytes > 0) {
-                        return Ok(Some((self.begin_slices(response), self)));
-                    }
+                    self.count_events(&response);
                     self.created += u64::from(response.created);
                     if response.created != response.canceled.is_some() {
                         self.open_watches.add(if response.created { 1 } else { -1 });
@@ -184,18 +181,19 @@ impl<B: Backend> WatchStream<B> {
                         let client = self.connection.as_ref().map(Connection::client_id);
                         self.service.server.limits().rejections.add(limit.limit(), client);
                     }
-                    let message = convert::watch_response(&self.service.backend.status(), &response);
+                    let head = convert::watch_head(&self.service.backend.status(), &response);
                     if response.created && let Ok(record) = self.records.try_recv() {
                         record.set_revision(response.revision);
                         match &response.canceled {
                             Some(Canceled::Forbidden(error)) => {
                                 record.finish::<()>(&Err(RequestError::Auth(*error).into()));
                             }
-                            Some(_) => record.failed(&message.cancel_reason, false),
+                            Some(_) => record.failed(&head.cancel_reason, false),
                             None => record.succeeded(),
                         }
                     }
-                    return Ok(Some((WatchPart::Whole(message), self)));
+                    let bytes = self.encode(head, response).await?;
+                    return Ok(Some((Piece { bytes, is_counted: true }, self)));
                 }
                 error = self.stopping.wait() => return Err(error.into()),
             }
@@ -203,32 +201,28 @@ impl<B: Backend> WatchStream<B> {
     }
 
     /// A portion counts under the key of its last event.
-    fn count_events(&mut self, events: &[WatchEvent]) {
-        let bytes = |event: &WatchEvent| {
-            event.kv.0.len() + event.prev_kv.as_ref().map_or(event.unread_bytes as usize, |kv| kv.0.len())
-        };
-        self.uncounted_bytes += events.iter().map(bytes).sum::<usize>();
+    fn count_events(&mut self, WatchResponse { events, unread, .. }: &WatchResponse) {
+        let kvs = events.iter().flat_map(|event| event.prev_kv.iter().chain([&event.kv]));
+        self.uncounted_bytes += kvs.map(|kv| kv.0.len()).sum::<usize>();
+        self.uncounted_bytes += unread.as_ref().map_or(0, |unread| unread.bytes() as usize);
+        let last_key = || events.last().map(|last| last.kv.key()).or_else(|| Some(unread.as_ref()?.key()));
         if self.uncounted_bytes >= PORTION_BYTES
-            && let Some(last) = events.last()
+            && let Some(key) = last_key()
         {
             let portion = Outcome::Events(std::mem::take(&mut self.uncounted_bytes) as u64);
-            self.service.server.load().begin(self.watcher, Keys::at(&last.kv.key())).end(portion);
+            self.service.server.load().add(self.watcher, &Keys::at(&key), portion);
         }
     }
 
-    /// All fragments of a revision read from one state, so that a compaction does not cut them short.
-    fn begin_slices(&mut self, response: WatchResponse) -> WatchPart {
-        let view = self.view.take().unwrap_or_else(|| self.service.backend.current());
-        self.view = response.fragment.then(|| Arc::clone(&view));
-        let WatchResponse { store_revision: revision, watch, fragment, events, .. } = response;
-        let head = WatchResponse { revision, watch, fragment, ..WatchResponse::default() };
-        let head = convert::watch_response(&self.service.backend.status(), &head);
-        let slices = watch_slices(view, &head, events, self.source == Source::Gateway);
-        let begin = WatchPart::Begin(slices.bytes);
-        // The response is paced as a read of its own, because the stream may have any age and deadline.
-        self.pieces =
-            Some(slices.frames(&self.service, &Call::anonymous(self.source, self.connection.as_ref())));
-        begin
+    /// Returns the first piece of a response.
+    async fn encode(&mut self, head: pb::WatchResponse, response: WatchResponse) -> Result<Bytes, ApiError> {
+        let format = if self.source == Source::Gateway { Format::Json } else { Format::Protobuf };
+        // The response is a read of its own, because the stream may have any age and deadline.
+        let call = || Call::anonymous(self.source, self.connection.as_ref());
+        match Message::of_watch(format, head, response)?.into_body(&self.service, call) {
+            Body::Whole(bytes) => Ok(bytes),
+            Body::Pieces(pieces) => self.pieces.insert(pieces).next().await.expect("a message has a piece"),
+        }
     }
 }
 
@@ -286,7 +280,7 @@ async fn read_requests<B: Backend>(
         let request = match request {
             Some(RequestUnion::CreateRequest(create)) => {
                 creates_before += 1;
-                service.count(Keys::at(&create.key), &call).end(Outcome::Read(0));
+                service.count(Keys::at(&create.key), Outcome::Read(0), &call);
                 if let Some(record) = call.record.of_request(&create) {
                     let _ = record_sender.send(record);
                 }

@@ -4,12 +4,8 @@ mod handler;
 pub(crate) mod stream;
 
 use crate::{
-    api::grpc::{responses::WatchPart, watch::watch_responses},
-    api_error::ApiError,
-    backend::Backend,
-    limits::permit::WithPermit,
-    proto::etcdserverpb as pb,
-    service::Service,
+    api::grpc::watch::watch_responses, api_error::ApiError, backend::Backend, limits::permit::WithPermit,
+    proto::etcdserverpb as pb, service::Service,
 };
 use actix_web::{
     Resource,
@@ -18,8 +14,7 @@ use actix_web::{
 use futures::{StreamExt as _, TryStreamExt as _};
 use handler::{KeysJson, rpc};
 pub(crate) use handler::{anonymous_call, authenticate, error_response, json_response};
-use stream::{WHOLE_LINE_BYTES, line, lines, stream_rpc, watch_line};
-use tonic::Status;
+use stream::{line, lines, stream_rpc};
 
 /// Prefixes of all paths; `/v3beta` is an older name.
 const PREFIXES: [&str; 2] = ["/v3", "/v3beta"];
@@ -52,7 +47,7 @@ fn resources<B: Backend>(service: &Service<B>) -> Vec<Resource> {
     macro_rules! keys {
         ($path:literal => $method:ident) => {{
             let serve = |service: Service<B>, request, call| async move {
-                Ok(KeysJson::of(&service, service.$method(request, &call).await?, &call))
+                KeysJson::of(&service, service.$method(request, &call).await?, &call)
             };
             rpc($path, service, serve, KeysJson::into_response)
         }};
@@ -125,15 +120,6 @@ fn resources<B: Backend>(service: &Service<B>) -> Vec<Resource> {
 
 fn watch<B: Backend>(service: &Service<B>) -> Resource {
     stream_rpc("/watch", service, |service, requests, call| {
-        let responses = watch_responses(service, requests, call)?;
-        let pieces = |part| {
-            let (whole, piece) = match part {
-                WatchPart::Whole(response) => (Some(watch_line(response, WHOLE_LINE_BYTES)), None),
-                WatchPart::Begin(_) => (None, None),
-                WatchPart::Piece(piece) => (None, Some(piece)),
-            };
-            futures::stream::iter(whole.into_iter().flatten().chain(piece).map(Ok::<_, Status>))
-        };
-        Ok(responses.map_ok(pieces).try_flatten().boxed())
+        Ok(watch_responses(service, requests, call)?.map_ok(|piece| piece.bytes).boxed())
     })
 }

@@ -4,7 +4,7 @@ use super::{admit, form::Read, read_node, watch::Watcher, write_node};
 use crate::{
     backend::{Backend, Source},
     limits::connection::Connection,
-    observe::record::Record,
+    observe::call_record::Step,
     server_context::ServerContext,
     service::{Call, Service},
 };
@@ -34,8 +34,8 @@ impl<B: Backend> V2Keys<B> {
     pub async fn get(&self, path: &NodePath, recursive: bool, quorum: bool) -> Result<(u64, Listing), Error> {
         let (call, read) = (self.begin()?, Read { recursive, quorum });
         let access = Access { recursive, ..Access::default() };
-        let mut record = Record::begin(&self.service.server, &call, None);
-        let (index, node) = read_node(&self.service, path, &read, access, &mut record, |node| node).await?;
+        let mut step = Step::begin(&self.service.server, &call, None);
+        let (index, node) = read_node(&self.service, path, &read, access, &mut step, |node| node).await?;
         Ok((index, node.response))
     }
 

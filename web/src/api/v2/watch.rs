@@ -76,7 +76,7 @@ impl<B: Backend> Watcher<B> {
     ) -> Result<(u64, Self), Error> {
         let caller = auth::permitted(service, &service.backend.current(), &call, &point.path, access).await?;
         service.server.metrics().counters.v2_watch_requests.inc();
-        service.count(keys(&point), &call).end(Outcome::Read(0));
+        service.count(keys(&point), Outcome::Read(0), &call);
         let changes = service.backend.v2_changes();
         let view = service.backend.current();
         let index = view.v2_index();
@@ -113,7 +113,7 @@ impl<B: Backend> Watcher<B> {
             let event = self.next_event().await?;
             self.is_over = !self.stream;
             let permit = self.service.permit(event.bytes(), &self.call).await.ok()?;
-            self.service.count(keys(&self.point), &self.call).end(Outcome::Events(event.bytes()));
+            self.service.count(keys(&self.point), Outcome::Events(event.bytes()), &self.call);
             self.line = Some(ResponseBody::new(EventJson::event(&event).line(), permit));
         }
     }

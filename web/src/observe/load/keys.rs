@@ -96,27 +96,27 @@ impl Keys {
     }
 }
 
-impl<'a> Outcome<'a> {
-    pub fn of_reply(reply: &'a Reply) -> Self {
+impl Outcome<'_> {
+    pub fn of_reply(reply: &Reply) -> Outcome<'_> {
         match reply {
             Reply::Put(put) => Self::read(put.prev_kv.as_slice(), put.unread.as_deref()),
             Reply::DeleteRange(delete) => Self::read(&delete.prev_kvs, delete.unread.as_deref()),
-            Reply::Txn(txn) => Self::Txn(txn),
-            Reply::V2(Err(_)) | Reply::V2Auth(Err(_)) => Self::Failed,
-            _ => Self::Read(0),
+            Reply::Txn(txn) => Outcome::Txn(txn),
+            Reply::V2(Err(_)) | Reply::V2Auth(Err(_)) => Outcome::Failed,
+            _ => Outcome::Read(0),
         }
     }
 
-    pub fn of_op(reply: &'a OpReply) -> Self {
+    pub fn of_op(reply: &OpReply) -> Outcome<'_> {
         match reply {
             OpReply::Range(range) => Self::read(&range.kvs, range.unread.as_deref()),
             OpReply::Put(put) => Self::read(put.prev_kv.as_slice(), put.unread.as_deref()),
             OpReply::DeleteRange(delete) => Self::read(&delete.prev_kvs, delete.unread.as_deref()),
-            OpReply::Txn(txn) => Self::Txn(txn),
+            OpReply::Txn(txn) => Outcome::Txn(txn),
         }
     }
 
-    fn read(kvs: &[EncodedKeyValue], unread: Option<&Unread>) -> Self {
-        Self::Read(kvs.iter().map(|kv| kv.0.len() as u64).sum::<u64>() + unread.map_or(0, Unread::bytes))
+    fn read(kvs: &[EncodedKeyValue], unread: Option<&Unread>) -> Outcome<'static> {
+        Outcome::Read(kvs.iter().map(|kv| kv.0.len() as u64).sum::<u64>() + unread.map_or(0, Unread::bytes))
     }
 }

@@ -54,8 +54,9 @@ pub(crate) struct Reading {
     pub round_trips: Timed,
     /// Requests that were rejected for overload.
     pub rejected: u64,
-    /// Bulk requests that had to wait because small requests suffered.
-    pub paced: u64,
+    /// Large writes and slices of long reads that had to wait for their share.
+    pub bulk_waits: u64,
+    pub compact_revision: i64,
     /// Grows when a write to the WAL begins and when it is durable, so it is odd during a write.
     pub wal_progress: u64,
     pub leader_changes: u64,

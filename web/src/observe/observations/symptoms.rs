@@ -14,6 +14,8 @@ const RECENT_STEPS: usize = 10;
 const LAG_STEPS: usize = 2;
 /// A write to the WAL hangs after this time. A shorter stall may span just two readings in quick succession.
 const STALLED_MS: u64 = 1_500;
+/// Coarse steps. A periodic compaction runs at least once an hour.
+const UNCOMPACTED_STEPS: usize = 120;
 /// Growth is extrapolated to at most this multiple of the time for which it has lasted.
 const FORECAST_FACTOR: f64 = 30.0;
 
@@ -52,7 +54,11 @@ pub(crate) struct Symptoms {
     /// The mean number of requests in progress.
     pub pending: f64,
     pub rejected_per_s: f64,
-    pub paced_per_s: f64,
+    pub bulk_waits_per_s: f64,
+    /// The number and the bytes of the versions that a compaction could remove.
+    pub history: (u64, u64),
+    /// The data was never compacted, or not within [`UNCOMPACTED_STEPS`].
+    pub is_uncompacted: bool,
     /// Within the fine ring.
     pub leader_changes: u64,
     /// The commit index of [`LAG_STEPS`] ago.
@@ -96,6 +102,7 @@ impl Symptoms {
         });
         let stalled =
             fine.iter().find(|at| at.wal_progress == newest.wal_progress && at.wal_progress % 2 == 1);
+        let earlier = samples.coarse.iter().nth_back(UNCOMPACTED_STEPS);
         let read_ms = recent(|from, to| to.reads.since(from.reads).mean_ms());
         Self {
             fsync_ms: recent(|from, to| to.syncs.since(from.syncs).mean_ms()),
@@ -105,7 +112,8 @@ impl Symptoms {
             // Little's law.
             pending: recent(|from, to| Some(to.rate(from, |at| at.reads.plus(at.writes).sum_ms / 1e3))),
             rejected_per_s: recent(|from, to| Some(to.rate(from, |at| at.rejected as f64))),
-            paced_per_s: recent(|from, to| Some(to.rate(from, |at| at.paced as f64))),
+            bulk_waits_per_s: recent(|from, to| Some(to.rate(from, |at| at.bulk_waits as f64))),
+            is_uncompacted: newest.compact_revision <= earlier.map_or(0, |at| at.compact_revision.max(0)),
             // The first leader after the start is no change.
             leader_changes: newest.leader_changes.saturating_sub(oldest.leader_changes.max(1)),
             earlier_commit_index: fine.iter().nth_back(LAG_STEPS).map_or(0, |at| at.commit_index),

@@ -8,9 +8,12 @@ use crate::types::RevisionId;
 use alloc::sync::Arc;
 use core::ops::Range;
 
-/// Runs by the id of their oldest version. No run is empty.
+/// The memory of a run besides its versions: its reference counts, and its part of the tree.
+const RUN_OVERHEAD_BYTES: usize = 80;
+
+/// Runs by the id of their oldest version, and their memory. No run is empty.
 #[derive(Clone, Default)]
-pub(super) struct History(Tree<RevisionId, SharedRun>);
+pub(super) struct History(Tree<RevisionId, SharedRun>, usize);
 
 #[derive(Clone)]
 struct SharedRun(Arc<[u8]>);
@@ -20,6 +23,10 @@ impl Measure<RevisionId> for SharedRun {}
 impl History {
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub const fn memory_bytes(&self) -> usize {
+        self.1
     }
 
     /// The runs that have a version from `id` on, and at most one before them. Oldest first.
@@ -38,20 +45,27 @@ impl History {
     pub fn insert(&mut self, run: &[u8]) {
         if let Some(oldest) = Run(run).next() {
             self.0.insert(oldest.id, SharedRun(run.into()));
+            self.1 += run.len() + RUN_OVERHEAD_BYTES;
         }
     }
 
     /// Removes the newest run.
     pub fn pop(&mut self) -> Option<Arc<[u8]>> {
         let oldest = *self.0.last()?.0;
-        self.0.remove(&oldest).map(|run| run.0)
+        self.take(oldest)
+    }
+
+    fn take(&mut self, oldest: RevisionId) -> Option<Arc<[u8]>> {
+        let SharedRun(run) = self.0.remove(&oldest)?;
+        self.1 -= run.len() + RUN_OVERHEAD_BYTES;
+        Some(run)
     }
 
     pub fn remove(&mut self, ids: &Range<RevisionId>) {
         let mut end = ids.end;
         while end > ids.start
             && let Some((&oldest, _)) = self.run_before(end)
-            && let Some(SharedRun(run)) = self.0.remove(&oldest)
+            && let Some(run) = self.take(oldest)
         {
             let span = Run(&run).span(ids);
             self.insert(&[&run[..span.start], &run[span.end..]].concat());

@@ -37,6 +37,8 @@ pub(super) const SHORT_KEY_BYTES_MAX: usize = u8::MAX as usize;
 const RUN_BYTES_MAX: usize = 96;
 /// The buffer grows by this much more than needed. Doubling would waste a third of the index.
 const SPARE_BYTES: usize = 32;
+/// The part of the inner nodes that belongs to one leaf.
+const PARENT_BYTES: usize = 200;
 
 const _: () = assert!(PACKED_BYTES_MAX <= RUN_BYTES_MAX);
 const _: () = assert!((KEYS_MAX + 2) * (SHORT_KEY_BYTES_MAX + RUN_BYTES_MAX) <= u16::MAX as usize);
@@ -454,7 +456,16 @@ impl Leaf for PackedLeaf {
     }
 
     fn marks(&self) -> Marks {
-        self.marks
+        let sides = self.sides.iter().flat_map(|sides| sides.iter()).map(|side| {
+            size_of::<Side>()
+                + side.long_key.as_ref().map_or(0, |key| key.len())
+                + side.history.memory_bytes()
+        });
+        let bytes = size_of::<Self>() + PARENT_BYTES + self.bytes.len() + SPARE_BYTES + sides.sum::<usize>();
+        // The allocator rounds sizes up.
+        let memory_bytes = (bytes + bytes / 8) as u64;
+        let has_keys = self.slots[..self.len()].iter().any(|slot| slot.measure().count > 0);
+        Marks { memory_bytes, emptied_bytes: if has_keys { 0 } else { memory_bytes }, ..self.marks }
     }
 
     fn split_off(&mut self, at: usize) -> Self {

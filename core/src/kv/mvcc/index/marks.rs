@@ -1,11 +1,12 @@
 //! Three revisions that each node of the index has for the keys below it. They let a walk skip the nodes in
-//! which nothing has happened, so that its cost follows the changes and not the number of keys.
+//! which nothing has happened, so that its cost follows the changes and not the number of keys. A node also has
+//! their memory.
 
 use super::Version;
 use crate::kv::mvcc::tree::Join;
 use crate::types::Revision;
 
-/// Each mark may err towards more work: both halves of a split leaf inherit its marks.
+/// Each revision may err towards more work: both halves of a split leaf inherit its marks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Marks {
     /// No key was changed after this revision.
@@ -14,11 +15,21 @@ pub(crate) struct Marks {
     pub recounted: Revision,
     /// A compaction at an earlier revision than this one removes no version.
     pub compactable: Revision,
+    /// 0 within a leaf, which computes it on demand.
+    pub memory_bytes: u64,
+    /// The part of it in leaves whose keys are all deleted.
+    pub emptied_bytes: u64,
 }
 
 impl Default for Marks {
     fn default() -> Self {
-        Self { written: Revision(0), recounted: Revision(0), compactable: Revision(i64::MAX) }
+        Self {
+            written: Revision(0),
+            recounted: Revision(0),
+            compactable: Revision(i64::MAX),
+            memory_bytes: 0,
+            emptied_bytes: 0,
+        }
     }
 }
 
@@ -29,6 +40,8 @@ impl Join for Marks {
             written: self.written.max(other.written),
             recounted: self.recounted.max(other.recounted),
             compactable: self.compactable.min(other.compactable),
+            memory_bytes: self.memory_bytes + other.memory_bytes,
+            emptied_bytes: self.emptied_bytes + other.emptied_bytes,
         }
     }
 }
@@ -45,6 +58,6 @@ impl Marks {
             None => Self::default().compactable,
         };
         let compactable = if version.is_tombstone() { compactable.min(revision.next()) } else { compactable };
-        *self = self.join(Self { written: revision, recounted, compactable });
+        *self = self.join(Self { written: revision, recounted, compactable, ..Self::default() });
     }
 }

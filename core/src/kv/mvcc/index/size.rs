@@ -22,7 +22,7 @@ impl Size {
     #[inline]
     pub fn of(version: &Version) -> Self {
         let plain_bytes = ROW_BYTES + u64::from(version.length);
-        let stored_bytes = plain_bytes.saturating_sub(version.saved.into());
+        let stored_bytes = if version.has_row() { plain_bytes - u64::from(version.saved) } else { 0 };
         Self { versions: 1, plain_bytes, stored_bytes, key_bytes: 0 }
     }
 

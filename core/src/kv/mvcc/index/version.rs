@@ -19,7 +19,8 @@ pub(crate) struct Version {
     pub id: RevisionId,
     /// Bytes of the encoded key-value with its plain value.
     pub length: u32,
-    /// Bytes by which compression makes the stored key-value shorter. Members may differ in this.
+    /// Bytes by which compression makes the stored key-value shorter; all of them if it has no row. Members may
+    /// differ in this.
     pub saved: u32,
     /// CRC-32C of the plain value.
     pub checksum: u32,
@@ -67,6 +68,15 @@ impl Version {
 
     pub const fn is_tombstone(&self) -> bool {
         self.number == 0
+    }
+
+    /// See [`crate::kv::mvcc::deletion`].
+    pub const fn has_row(&self) -> bool {
+        self.saved < self.length
+    }
+
+    pub const fn without_row(self) -> Self {
+        Self { saved: self.length, ..self }
     }
 
     pub fn live(self) -> Option<Self> {

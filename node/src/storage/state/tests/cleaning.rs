@@ -218,7 +218,7 @@ fn a_large_keyspace_is_checked_after_the_start() {
     let mut bytes = fs::read(&table).unwrap();
     bytes[20_000] ^= 1;
     fs::write(&table, bytes).unwrap();
-    let unchecked = tables::check_at_start(directory.path(), 0).unwrap();
+    let (unchecked, _) = tables::check_at_start(directory.path(), 0).unwrap();
     let mut checker = task::Task::start("checker", |stop| tables::check_later(unchecked, stop)).ok();
     let error = loop {
         match task::Task::reap(&mut checker) {
@@ -233,4 +233,125 @@ fn a_large_keyspace_is_checked_after_the_start() {
         tables::check_at_start(directory.path(), 0).is_err(),
         "fjall cannot open a table without its end"
     );
+}
+
+/// Random, so that it is not compressed.
+fn secret() -> Bytes {
+    let mut value = vec![0; 100];
+    rand_chacha::ChaCha8Rng::seed_from_u64(99).fill_bytes(&mut value);
+    value.into()
+}
+
+/// The files with these bytes, each with their offset.
+fn places(folder: &Path, bytes: &[u8]) -> Vec<(PathBuf, usize)> {
+    let of_entry = |entry: io::Result<fs::DirEntry>| match entry.unwrap().path() {
+        path if path.is_dir() => places(&path, bytes),
+        path => Vec::from_iter(
+            memchr::memmem::find(&fs::read(&path).unwrap_or_default(), bytes).map(|at| (path, at)),
+        ),
+    };
+    fs::read_dir(folder).unwrap().flat_map(of_entry).collect()
+}
+
+impl Member {
+    fn put(&mut self, key: &str, value: Bytes) {
+        let key = Bytes::from(key.to_owned());
+        self.values.insert(key.clone(), value.clone());
+        self.apply(&Command::Put(Put { key, value, ..Put::default() }));
+    }
+
+    /// A compacted secret in the block of needed rows, in the newest file. Returns the stored bytes of the secret,
+    /// and of the row after it.
+    fn with_garbage(path: &Path) -> (Self, [Bytes; 2]) {
+        let mut member = Self::open(path);
+        member.write_file(1_000);
+        member.put("k before", "1".into());
+        member.put("k secret", secret());
+        let id = RevisionId { main: member.machine.revision(), sub: 0 };
+        member.put("k after", "2".into());
+        member.put("k secret", "3".into());
+        let stored = [id, RevisionId { main: id.main.next(), ..id }]
+            .map(|id| member.writer.store.keyspaces.revisions.get(revision_key(id)).unwrap().unwrap().into());
+        member.write_file(1_000);
+        member.compact();
+        member.wait_until(|member| member.writer.is_idle());
+        (member, stored)
+    }
+}
+
+#[test]
+fn no_file_has_a_compacted_value_after_a_defragmentation() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut member, [secret, _]) = Member::with_garbage(directory.path());
+    assert_eq!(places(directory.path(), &secret).len(), 2, "a table and the journal");
+    let (old_reader, (done, mut result)) = (member.machine.view(), tokio::sync::oneshot::channel());
+    member.writer.defragment(member.machine.thorough_cleaning().unwrap(), done).unwrap();
+    member.wait_until(|member| {
+        !Files::list(&member.writer.store.keyspaces).parts.iter().all(|of| of.number.is_none())
+    });
+    assert!(result.try_recv().is_err(), "a reader still keeps the file");
+    drop(old_reader);
+    member.wait_until(|member| member.writer.is_idle());
+    assert_eq!((result.try_recv(), places(directory.path(), &secret)), (Ok(Ok(())), vec![]));
+    member.write_file(1_000);
+    member.reopen().check();
+}
+
+#[test]
+fn damage_in_garbage_costs_nothing_but_damage_in_a_needed_row_loses_the_state() {
+    for is_needed in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let (Member { machine, writer, values, .. }, stored) = Member::with_garbage(directory.path());
+        drop((machine, writer));
+        let row = &stored[usize::from(is_needed)];
+        let (table, at) = places(&directory.path().join("keyspaces"), row).remove(0);
+        let mut content = fs::read(&table).unwrap();
+        content[at + row.len() - 1] ^= 1;
+        fs::write(&table, content).unwrap();
+        if is_needed {
+            let opened = StateStore::open(directory.path(), MemoryBudget::default(), data_key());
+            assert!(
+                matches!(&opened, Err(StateError::Lost(what)) if what.contains("at revision 36")),
+                "{opened:?}"
+            );
+            assert!(table.exists());
+        } else {
+            let mut member = Member { values, ..Member::open(directory.path()) };
+            member.check();
+            member.write_file(1_000);
+            member.reopen().check();
+            assert_eq!(check_files(directory.path(), &|_| {}).unwrap(), [""; 0]);
+        }
+    }
+}
+
+#[test]
+fn a_small_row_is_read_without_its_large_neighbour_also_after_a_copy() {
+    let read_bytes = || {
+        let counts = fs::read_to_string("/proc/thread-self/io").unwrap();
+        counts.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap()
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let mut member = Member::open(directory.path());
+    for number in 0..7 {
+        let mut large = vec![0; 200_000];
+        member.random.fill_bytes(&mut large);
+        member.put(&format!("k large {number}"), large.into());
+        member.put(&format!("k small {number}"), "1".into());
+    }
+    member.write_file(1);
+    for is_copied in [false, true] {
+        member.wait_until(|member| member.writer.is_idle());
+        let parts = Files::list(&member.writer.store.keyspaces).parts;
+        assert_eq!(parts[0].number.is_some(), is_copied);
+        drop(parts);
+        let small = Range { range: KeyRange { key: "k s".into(), end: "k t".into() }, ..Range::default() };
+        let before = read_bytes();
+        assert_eq!(member.machine.view().range(&small).unwrap().kvs.len(), 7);
+        assert!((1..100_000).contains(&(read_bytes() - before)), "{} bytes", read_bytes() - before);
+        member.check();
+        member.compact();
+        let (done, _result) = tokio::sync::oneshot::channel();
+        member.writer.defragment(member.machine.thorough_cleaning().unwrap(), done).unwrap();
+    }
 }

@@ -168,8 +168,9 @@ pub(in crate::api::console) fn explain_alarm(kind: AlarmKind) -> (&'static str, 
              Or restart the members with a higher `--quota-backend-bytes`, and then disarm the alarm.",
         ),
         AlarmKind::DiskFull => (
-            "No majority of the members has room on its disks. The cluster serves reads and deletes, but no puts.",
-            "Enlarge the disks, or delete keys and run `quorate compaction` with the newest revision. The leader \
+            "No majority of the members has room on its disks and in its memory. The cluster serves reads and \
+             deletes, but no puts.",
+            "Enlarge what is short, or delete keys and run `quorate compaction` with the newest revision. The leader \
              clears the alarm once a majority has room.",
         ),
         AlarmKind::Superseded => (

@@ -10,6 +10,9 @@ use quorate_core::{command::AlarmKind, consensus::ShortageKind};
 /// Shares of the quota.
 const QUOTA_WARNING: f64 = 0.8;
 const QUOTA_CRITICAL: f64 = 0.95;
+/// History of either size needs a compaction.
+const HISTORY_VERSIONS: u64 = 500_000;
+const HISTORY_BYTES: u64 = 1 << 30;
 
 pub(super) fn quota(evidence: &Evidence<'_>) -> Option<Finding> {
     if evidence.alarms.iter().any(|alarm| alarm.kind.public() != AlarmKind::Corrupt) {
@@ -47,7 +50,9 @@ pub(super) fn quota(evidence: &Evidence<'_>) -> Option<Finding> {
 pub(super) fn disks(evidence: &Evidence<'_>, is_severe: bool) -> Option<Finding> {
     let short = evidence.answers().filter_map(|(id, report)| Some((id, report.symptoms.shortage?)));
     let (members, mut sentences): (Vec<_>, Vec<_>) = short
-        .filter(|(_, shortage)| (shortage.kind >= ShortageKind::BelowReserve) == is_severe)
+        .filter(|(_, shortage)| {
+            !shortage.is_memory && (shortage.kind >= ShortageKind::BelowReserve) == is_severe
+        })
         .map(|(id, shortage)| {
             let [free, needed] = [shortage.free_bytes, shortage.needed_bytes].map(size_text);
             (
@@ -65,6 +70,35 @@ pub(super) fn disks(evidence: &Evidence<'_>, is_severe: bool) -> Option<Finding>
                      of earlier repairs in the data directory. The member then catches up by itself.";
     (!members.is_empty())
         .then(|| Finding::new(Kind::DiskSpace, evidence.names(&members), sentences.join(" "), next_step))
+}
+
+pub(super) fn memory(evidence: &Evidence<'_>) -> Option<Finding> {
+    let shortage = |report: &Report| report.symptoms.shortage.filter(|shortage| shortage.is_memory);
+    let members = evidence.those(|report| shortage(report).is_some());
+    let worst = evidence.answers().filter_map(|(id, report)| Some((shortage(report)?, id)));
+    let (worst, id) = worst.max_by_key(|(shortage, _)| shortage.kind)?;
+    let [free, needed] = [worst.free_bytes, worst.needed_bytes].map(size_text);
+    let cause = format!(
+        "{} {}: the memory for its index of keys has {free} free, and needs {needed}.",
+        evidence.list(&[id]),
+        worst.kind
+    );
+    let next_step = "Delete keys, and run `quorate compaction`. Or give the members more memory, and raise \
+                     `--memory-budget-bytes` if that is set.";
+    Some(Finding::new(Kind::Memory, evidence.names(&members), cause, next_step))
+}
+
+pub(super) fn history(evidence: &Evidence<'_>) -> Option<Finding> {
+    let members = evidence.those(|Report { symptoms, .. }| {
+        symptoms.is_uncompacted
+            && (symptoms.history.0 >= HISTORY_VERSIONS || symptoms.history.1 >= HISTORY_BYTES)
+    });
+    let (versions, bytes) =
+        evidence.worst(&members, |report| report.symptoms.history.1 as f64)?.symptoms.history;
+    let cause = format!("Nobody compacts: {versions} old versions of keys take {}.", size_text(bytes));
+    let next_step = "Set `--auto-compaction-retention`, or run `quorate compaction` at intervals. Otherwise the \
+                     history fills the memory or the disk, and puts fail.";
+    Some(Finding::new(Kind::History, evidence.names(&members), cause, next_step))
 }
 
 pub(super) fn certificates(evidence: &Evidence<'_>) -> Option<Finding> {

@@ -15,8 +15,8 @@ const QUEUE_MS: f64 = 100.0;
 /// This many requests in progress are a flood if they take this multiple of the time for disk and network.
 const FLOOD_REQUESTS: f64 = 128.0;
 const FLOOD_FACTOR: f64 = 3.0;
-/// Bulk requests are a flood if this many per second are paced.
-const FLOOD_PACED_PER_S: f64 = 3.0;
+/// Bulk work is a flood if it waits for its share this often in a second.
+const FLOOD_WAITS_PER_S: f64 = 3.0;
 /// A client that writes less is not named as the source of bulk work.
 const BULK_BYTES_PER_S: f64 = 1e6;
 /// From this mean on, requests are reported as slow even without a known cause.
@@ -109,18 +109,18 @@ pub(super) fn overload(evidence: &Evidence<'_>, explains_waits: bool) -> Option<
         let round_trip_ms = symptoms.round_trips_ms.iter().map(|(_, ms)| *ms).reduce(f64::min);
         let needed_ms = symptoms.fsync_ms + round_trip_ms.unwrap_or_default();
         let is_flooded = (symptoms.pending >= FLOOD_REQUESTS
-            && symptoms.request_ms >= FLOOD_FACTOR * needed_ms)
-            || symptoms.paced_per_s >= FLOOD_PACED_PER_S;
+            || symptoms.bulk_waits_per_s >= FLOOD_WAITS_PER_S)
+            && symptoms.request_ms >= FLOOD_FACTOR * needed_ms;
         symptoms.rejected_per_s >= 1.0 || (!explains_waits && (queues || is_flooded))
     });
     let worst = &evidence
         .worst(&members, |report| report.symptoms.rejected_per_s + report.symptoms.pending)?
         .symptoms;
-    let is_bulk = worst.paced_per_s >= FLOOD_PACED_PER_S;
+    let is_bulk = worst.bulk_waits_per_s >= FLOOD_WAITS_PER_S;
     let measured = if worst.rejected_per_s >= 1.0 {
         format!("{:.0} requests per second are rejected", worst.rejected_per_s)
     } else if is_bulk {
-        "large writes or long reads slow other requests down".to_owned()
+        "large writes or long reads use their whole share".to_owned()
     } else {
         format!("{:.0} requests are in progress, and take {}", worst.pending, duration(worst.request_ms))
     };

@@ -158,7 +158,11 @@ fn each_symptom_of_a_member_has_its_finding() {
     warns(|report| report.db_bytes = 850, Kind::Quota, "85 %");
     warns(|report| report.symptoms.full_in_s = Some(600.0), Kind::Quota, "in about 10 minutes");
     warns(|report| report.symptoms.request_ms = 200.0, Kind::Overload, "user bob");
-    warns(|report| report.symptoms.paced_per_s = 9.0, Kind::Overload, "user eve");
+    warns(
+        |report| (report.symptoms.bulk_waits_per_s, report.symptoms.request_ms) = (9.0, 90.0),
+        Kind::Overload,
+        "user eve",
+    );
     warns(
         |report| report.symptoms = Symptoms { request_ms: 900.0, ..Symptoms::default() },
         Kind::SlowRequests,

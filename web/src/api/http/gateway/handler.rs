@@ -2,11 +2,12 @@
 
 use crate::{
     api::{
-        grpc::{convert, kv::slices::Slices, timeout},
+        grpc::timeout,
         http::{plain_text::text, request_body::Body, response_body::ResponseBody, websocket},
     },
     api_error::{ApiError, http_status},
     backend::{Backend, Source},
+    encode::{Format, Message, slices},
     limits::{connection::Connection, permit::WithPermit},
     observe::{audit::Audit, call_record::CallRecord, spans::Spans},
     proto::{etcdserverpb::TxnRequest, json::Json},
@@ -25,7 +26,6 @@ use bytes::Bytes;
 use futures::{
     FutureExt as _, TryStreamExt as _,
     future::{BoxFuture, LocalBoxFuture},
-    stream::BoxStream,
 };
 use prost::Name;
 use quorate_core::command::{OpReply, RequestError};
@@ -169,18 +169,19 @@ pub(crate) fn json_response<A: Serialize>(WithPermit { response, permit }: WithP
 /// The body of a response that may have any number of key-values.
 pub(super) enum KeysJson {
     Whole(ResponseBody),
-    Sliced(BoxStream<'static, Result<Bytes, ApiError>>),
+    Sliced(slices::Pieces),
 }
 
 impl KeysJson {
-    pub fn of<B: Backend>(service: &Service<B>, reply: OpReply, call: &Call) -> Self {
-        let header = service.header(reply.revision());
-        if !reply.is_complete() {
-            return Self::Sliced(Slices::json(header, reply).frames(service, call));
-        }
-        let json = convert::response(header, reply).to_json();
-        let permit = service.server.limits().count_response(call.connection.as_ref(), json.len());
-        Self::Whole(ResponseBody::new(json.into(), permit))
+    pub fn of<B: Backend>(service: &Service<B>, reply: OpReply, call: &Call) -> Result<Self, ApiError> {
+        let message = Message::of_reply(Format::Json, service.header(reply.revision()), reply)?;
+        Ok(match message.into_body(service, || call.clone()) {
+            slices::Body::Whole(json) => {
+                let permit = service.server.limits().count_response(call.connection.as_ref(), json.len());
+                Self::Whole(ResponseBody::new(json, permit))
+            }
+            slices::Body::Pieces(pieces) => Self::Sliced(pieces),
+        })
     }
 
     /// An error after the first slice closes the connection, so the client knows that the body is incomplete.

@@ -9,18 +9,13 @@ use crate::{
     api_error::{ApiError, http_status},
     backend::Backend,
     limits::{Limits, connection::Connection},
-    proto::{
-        encoded::{WatchResponse, decoded},
-        etcdserverpb as pb,
-        json::Json,
-        mvccpb,
-    },
+    proto::json::Json,
     service::{Call, Service},
 };
 use actix_web::{HttpRequest, HttpResponse, http::header::ContentType, web::Payload};
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
-use prost::{Message as _, Name};
+use prost::Name;
 use serde::Serialize;
 use serde_json::{Deserializer, json};
 use std::{pin::Pin, sync::Arc};
@@ -30,8 +25,6 @@ use tonic::Status;
 
 /// Requests of one stream that are parsed before the service takes them.
 pub(crate) const REQUESTS_AHEAD: usize = 16;
-/// A watch response up to this size is one chunk of HTTP, because some clients parse each chunk as a line.
-pub(crate) const WHOLE_LINE_BYTES: usize = 8 << 20;
 
 /// Responses of a stream, which ends after the first error.
 pub(super) type Responses<A> = BoxStream<'static, Result<A, Status>>;
@@ -108,18 +101,6 @@ fn json_between(before: &[u8], message: &impl Serialize, after: &[u8]) -> Bytes 
     serde_json::to_writer(&mut text, message).expect("the member sends only known values of enums");
     text.extend_from_slice(after);
     text.into()
-}
-
-/// The line of a watch response. Above `whole_bytes`, each further event is a piece that is encoded on demand.
-pub(super) fn watch_line(mut response: WatchResponse, whole_bytes: usize) -> impl Iterator<Item = Bytes> {
-    /// The events are the last field.
-    const END: &[u8] = b"]}}\n";
-    let is_large = response.events.len() > 1 && response.encoded_len() > whole_bytes;
-    let rest = if is_large { response.events.split_off(1) } else { Vec::new() };
-    let mut first = line(decoded::<pb::WatchResponse>(&response));
-    let end = is_large.then(|| first.split_off(first.len() - END.len()));
-    let rest = rest.into_iter().map(|event| json_between(b",", &decoded::<mvccpb::Event>(&event), b""));
-    std::iter::once(first).chain(rest).chain(end)
 }
 
 /// Clients read the code of an error from different fields, so the line has all of them.
@@ -237,16 +218,7 @@ fn take_requests<Q: Name + Default>(body: &mut BytesMut, has_ended: bool) -> Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::encoded::Event;
-
-    #[test]
-    fn the_pieces_of_a_large_watch_response_form_its_line() {
-        let events = vec![Event { r#type: 1, kv: Some(Bytes::new()), prev_kv: None }; 3];
-        let response = WatchResponse { watch_id: 3, fragment: true, events, ..WatchResponse::default() };
-        let [pieces, whole] = [0, 100].map(|bytes| watch_line(response.clone(), bytes).collect::<Vec<_>>());
-        assert_eq!((pieces.len(), whole.len()), (4, 1));
-        assert_eq!(pieces.concat(), whole.concat());
-    }
+    use crate::proto::etcdserverpb as pb;
 
     #[test]
     fn small_requests_are_parsed_a_few_at_a_time() {

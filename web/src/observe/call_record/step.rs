@@ -1,11 +1,15 @@
-//! The record of one read or write of a call. At its end, the durations and the log of slow requests read it,
-//! and its facts go to the [record of the call](crate::observe::call_record).
+//! One read or write of a call. At its end, the durations, the load by prefix and client, and the log of slow
+//! requests read it, and its facts go to the record of the call.
 //!
 //! Most calls have one read or write. A call that waits for a lock has several, and its wait is not timed.
 
 use crate::{
     observe::{
         events::ServerEvent,
+        load::{
+            Sender,
+            keys::{Keys, Outcome},
+        },
         metrics::{
             request_kind::RequestKind,
             slow_request::{KeyPrefix, RequestOutcome, SlowRequest},
@@ -19,12 +23,14 @@ use quorate_core::types::{Revision, timeline::Timeline};
 use std::time::Instant;
 
 /// Ends when it is dropped, so a cancelled request is observed, too. The client has abandoned the request
-/// unless [`Self::end`] was called. A record allocates nothing.
-pub(crate) struct Record<'a> {
+/// unless [`Self::end`] was called. Only the keys of a txn allocate.
+pub(crate) struct Step<'a> {
     server: &'a ServerContext,
     pub call: &'a Call,
     /// `None` for a read that is not timed, such as the list of users.
     label: Option<(RequestKind, KeyPrefix)>,
+    /// `None` once the step has counted in the load, or if it does not count there.
+    keys: Option<Keys>,
     pub begun: Instant,
     /// When a range had its view, and began to read keys.
     pub range_begun: Option<Instant>,
@@ -35,12 +41,13 @@ pub(crate) struct Record<'a> {
     outcome: RequestOutcome,
 }
 
-impl<'a> Record<'a> {
+impl<'a> Step<'a> {
     pub fn begin(server: &'a ServerContext, call: &'a Call, label: Option<(RequestKind, KeyPrefix)>) -> Self {
         Self {
             server,
             call,
             label,
+            keys: None,
             begun: now(),
             range_begun: None,
             timeline: None,
@@ -49,14 +56,36 @@ impl<'a> Record<'a> {
         }
     }
 
-    pub fn end<T, E>(mut self, result: Result<T, E>) -> Result<T, E> {
+    pub fn with_keys(mut self, keys: Keys) -> Self {
+        self.keys = Some(keys);
+        self
+    }
+
+    /// Adds the step to the load, unless that has happened.
+    pub fn count(&mut self, outcome: Outcome<'_>) {
+        if let Some(keys) = self.keys.take() {
+            self.server.load().add(
+                Sender::new(self.call.context.caller, self.call.address()),
+                &keys,
+                outcome,
+            );
+        }
+    }
+
+    pub fn end<T, E>(
+        mut self,
+        result: Result<T, E>,
+        outcome: impl FnOnce(&T) -> Outcome<'_>,
+    ) -> Result<T, E> {
+        self.count(result.as_ref().map_or(Outcome::Failed, outcome));
         self.outcome = if result.is_ok() { RequestOutcome::Succeeded } else { RequestOutcome::Failed };
         result
     }
 }
 
-impl Drop for Record<'_> {
+impl Drop for Step<'_> {
     fn drop(&mut self) {
+        self.count(Outcome::Failed);
         let Self { server, call, timeline, revision, outcome, .. } = *self;
         if let Some(revision) = revision {
             call.record.set_revision(revision);
@@ -99,7 +128,7 @@ mod tests {
             log.lock().unwrap().push((request.kind, request.outcome, request.key.text().into_owned()));
         });
         let call = Call::anonymous(Source::Grpc, None);
-        let begin = |kind| Record::begin(&server, &call, Some((kind, KeyPrefix::new(b"a"))));
+        let begin = |kind| Step::begin(&server, &call, Some((kind, KeyPrefix::new(b"a"))));
         let (quick, mut slow, mut left) =
             (begin(RequestKind::Put), begin(RequestKind::Txn), begin(RequestKind::Range));
         for record in [&mut slow, &mut left] {
@@ -107,7 +136,7 @@ mod tests {
         }
         drop(left);
         for record in [quick, slow] {
-            record.end(Ok::<_, ()>(())).unwrap();
+            record.end(Ok::<_, ()>(()), |()| Outcome::Read(0)).unwrap();
         }
         assert_eq!(
             *seen.lock().unwrap(),
