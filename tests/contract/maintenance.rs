@@ -173,14 +173,12 @@ async fn downgrades_accept_only_the_previous_minor_version() -> Result<()> {
     Ok(())
 }
 
-/// etcd rewrites its file: it responds to health checks meanwhile, and serves writes afterwards. Quorate has
-/// nothing to rewrite, so its defragmentation delays no request.
+/// etcd rewrites its file: it responds to health checks meanwhile, and serves writes afterwards. Quorate also
+/// serves writes meanwhile.
 #[tokio::test]
 async fn defragmentation_does_not_block_requests() -> Result<()> {
     /// A busy machine may spoil a round.
     const ROUNDS_MAX: usize = 20;
-    /// On Quorate, requests that include a defragmentation may take this many times as long as without it.
-    const SLOWDOWN_MAX: u32 = 3;
     let cluster = single().await?;
     write_history(&cluster).await?;
     let is_running = || anyhow::Ok(cluster.metric("etcd_disk_defrag_inflight")? == 1.0);
@@ -191,21 +189,17 @@ async fn defragmentation_does_not_block_requests() -> Result<()> {
         let has_overlapped = was_running && is_running()?;
         let revision = cluster.set("a", "").await?;
         assert_eq!(cluster.revision().await?, revision);
-        anyhow::Ok(has_overlapped)
+        anyhow::Ok(has_overlapped && (!cluster.is_quorate() || is_running()?))
     };
     for _ in 0..ROUNDS_MAX {
-        let begun = Instant::now();
-        serve().await?;
-        let (usual, begun, mut maintenance) = (begun.elapsed(), Instant::now(), cluster.maintenance());
+        let mut maintenance = cluster.maintenance();
         let defragmentation = tokio::spawn(async move { maintenance.defragment(DefragmentRequest {}).await });
         let mut has_overlapped = false;
         while !defragmentation.is_finished() {
             has_overlapped |= serve().await?;
         }
         assert_eq!(defragmentation.await??.into_inner().header, None);
-        let is_proven =
-            if cluster.is_quorate() { begun.elapsed() < SLOWDOWN_MAX * usual } else { has_overlapped };
-        if is_proven {
+        if has_overlapped {
             return Ok(());
         }
     }

@@ -63,8 +63,8 @@ pub(super) struct LimitFlags {
     /// Maximum number of concurrent gRPC streams per client connection
     #[arg(long, default_value = "4294967295")]
     pub max_concurrent_streams: u32,
-    /// Memory for buffers and caches in bytes, in addition to the key index; 0 is half of the available
-    /// memory, at most 2 GiB
+    /// Memory for buffers and caches in bytes; the key index then gets as much again. 0 is half of the
+    /// available memory, at most 2 GiB, and leaves the rest to the index
     #[arg(long, default_value = "0", value_parser = memory_budget)]
     pub memory_budget_bytes: u64,
 }

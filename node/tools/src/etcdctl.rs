@@ -64,7 +64,7 @@ pub enum Command {
         #[arg(long)]
         physical: bool,
     },
-    /// Ask each endpoint to release unused disk space
+    /// Remove all compacted values from the state store of each endpoint
     Defrag(endpoint::Selection),
     /// Make another member the leader
     MoveLeader {

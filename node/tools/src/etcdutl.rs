@@ -139,6 +139,7 @@ fn perform(Arguments { write_out, command, .. }: Arguments) -> Result<()> {
         Command::Defrag { data_dir } => {
             require_own(&data_dir)?;
             report("nothing to defragment: Quorate reclaims space automatically");
+            report("to remove compacted values from the files, start the member and run `quorate defrag`");
             Ok(())
         }
         Command::Migrate { data_dir, target_version, .. } => {

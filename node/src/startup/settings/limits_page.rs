@@ -54,14 +54,14 @@ fn limits(budget_bytes: u64) -> Vec<(&'static str, String)> {
     let (hub, machine) = (hub_limits(&config, 1), machine_limits(config.memory));
     let fields = fields! {
         AgreementLimits in halves.agreement => scrub_pause scrub_versions;
-        HubLimits in hub => catch_up_revisions fragment_bytes hub_bytes hub_watches slice_bytes slice_events
+        HubLimits in hub => catch_up_revisions fragment_bytes hub_bytes hub_watches large_bytes slice_bytes slice_events
             response_bytes slice_matches stalled_responses stream_bytes stream_watches unmerged_events;
         LeaseLimits in halves.leases => calls checkpoint_leases loaded_at_once pending_expiries;
         Limits in raft.limits => absent_after append_bytes forward_window inflight_appends inflight_bytes
             kept_bytes kept_bytes_max pending_proposals pending_reads retained_bytes tail_bytes
             unapplied_bytes unapplied_entries;
         CleaningLimits in machine.cleaning => garbage_bytes garbage_percent;
-        MachineLimits in machine => checkpoint_bytes reply_bytes slice_leaves unpersisted_bytes;
+        MachineLimits in machine => checkpoint_bytes reply_bytes slice_leaves tombstone_bytes unpersisted_bytes;
         MemberLimits in halves.limits => waiting_requests;
         Options in server.options() => receive_timeout received_bytes response_bytes response_timeout
             proposal_bytes result_bytes streams;

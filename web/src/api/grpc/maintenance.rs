@@ -7,6 +7,7 @@ use crate::{
     api::grpc::convert,
     api_error::ApiError,
     backend::{Backend, Consistency},
+    observe::metrics::counters::GaugeShare,
     proto::etcdserverpb::{self as pb, alarm_request::AlarmAction, downgrade_request::DowngradeAction},
     service::{Call, SLICE_BYTES, Service, first_bulk_slice, header},
 };
@@ -85,6 +86,7 @@ impl<B: Backend> Service<B> {
     pub(crate) async fn defragment(&self, call: &Call) -> Result<pb::DefragmentResponse, ApiError> {
         let begun = Instant::now();
         self.admit_root(call)?;
+        let _running = GaugeShare::new(&self.server.metrics().counters.defragmentations, 1);
         self.backend.defragment(call.context).await?;
         self.server.metrics().durations.defragmentations.observe(begun.elapsed().as_secs_f64());
         Ok(pb::DefragmentResponse { header: None })

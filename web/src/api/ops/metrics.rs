@@ -96,11 +96,6 @@ fn current_values<B: Backend>(service: &Service<B>) -> Registry {
         "Total size of keys and values in puts, in bytes",
         to_i64(ops.put_bytes),
     );
-    gauge(
-        "etcd_disk_defrag_inflight",
-        "Whether this member is defragmenting: always 0, because space is freed without it",
-        0,
-    );
     gauge("etcd_debugging_auth_revision", "Revision of users and roles", to_i64(view.auth().revision().0));
 
     let mut counter =

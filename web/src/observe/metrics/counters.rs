@@ -62,6 +62,7 @@ pub(crate) struct Counters {
     /// Linearizable reads that failed because no quorum confirmed the leader.
     pub reads_failed: Counter,
     pub reads_slow: Counter,
+    pub defragmentations: Gauge,
     pub watch_streams: Gauge,
     pub watchers: Gauge,
     /// Requests that wait for a change of the v2 tree.
@@ -82,6 +83,11 @@ impl Counters {
             "etcd_debugging_mvcc_watch_stream_total",
             "Open watch streams",
             counters.watch_streams.clone(),
+        );
+        registry.register(
+            "etcd_disk_defrag_inflight",
+            "Defragmentations that run or wait",
+            counters.defragmentations.clone(),
         );
         registry.register("etcd_debugging_mvcc_watcher_total", "Open watches", counters.watchers.clone());
         registry.register(
