@@ -441,8 +441,9 @@ impl<R: StateReader> Machine<R> {
         !self.earlier.is_empty()
     }
 
-    /// See [`Earlier::sweep`].
-    pub(crate) fn sweep(&mut self, is_short: bool) {
+    /// Gives up the states from before compactions that no response needs. While the member `is_short` of disk
+    /// space or memory, the others follow after a few calls.
+    pub fn sweep(&mut self, is_short: bool) {
         self.dirty |= self.earlier.sweep(is_short);
     }
 

@@ -1,6 +1,6 @@
 harm: Chunks are read from the newest state, although a compaction has passed their revision.
 test: background::a_compaction_does_not_change_a_begun_range
 changes:
-  - file: core/src/kv/mvcc/unread.rs
-    old: newest.compact_revision <= complete
-    new: 'true'
+  - file: core/src/machine/view.rs
+    old: store.complete_from <= oldest && newest <= store.revision
+    new: oldest.max(newest) <= store.revision

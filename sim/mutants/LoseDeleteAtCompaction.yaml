@@ -1,7 +1,7 @@
 harm: The history lacks deletions at the compact revision, where a watch may still start.
 changes:
   - file: core/src/kv/mvcc/store.rs
-    old: sum += event.kv.plain_bytes(); events.push(event);
+    old: Ok(event.map_or(ControlFlow::Break(()), &mut visit))
     new: >-
-      if event.kind != EventKind::Delete || id.main != self.compact_revision { sum += event.kv.plain_bytes();
-      events.push(event); }
+      if event.as_ref().is_some_and(|of| of.kind == EventKind::Delete && of.id.main == self.compact_revision) {
+      return Ok(ControlFlow::Continue(())); } Ok(event.map_or(ControlFlow::Break(()), &mut visit))

@@ -292,7 +292,7 @@ impl<R: StateReader> View<R> {
         let has_peers = self.configuration().peer_urls.len() > 1;
         // No delete copies these leaves. If they counted in full, a delete of all keys could not end a shortage:
         // its tombstones leave only with a compaction at a later revision, which needs a put.
-        let needless_reserve = self.store.index.marks().emptied_bytes / 5 * 3;
+        let needless_reserve = self.store.index.marks().memory.emptied_bytes / 5 * 3;
         StateSize {
             stored_bytes: self.size_bytes(),
             // Other rows get a tombstone each, and are then merged.

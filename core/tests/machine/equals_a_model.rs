@@ -550,6 +550,8 @@ impl World {
 
     /// Restarts the member. Batches that were not persisted are lost and replayed from the log.
     fn reopen(&mut self) {
+        // No response outlives its member.
+        self.read_in_chunks();
         self.commits.clear();
         self.incarnation += 1;
         self.persisted = BatchNumber(0);

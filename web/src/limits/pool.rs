@@ -148,8 +148,12 @@ impl Reservation {
         self.accounts().map(|account| self.room_in(account)).min().unwrap_or(0)
     }
 
+    /// Strangers need only their part of `more_than`.
     pub fn client_has_room(&self, more_than: usize) -> bool {
-        self.shared_accounts().all(|account| self.room_in(account) > more_than)
+        self.shared_accounts().all(|account| match account.1 {
+            Share::TimesFree(_) => self.room_in(account) > more_than,
+            Share::Part(part) => self.room_in(account) > more_than / part,
+        })
     }
 
     pub fn connection(&self) -> Option<&Connection> {

@@ -637,7 +637,7 @@ async fn large_previous_values_are_read_once_their_response_begins() {
     }
     assert!(received == deleted && watching.next_response().await.created);
     let late = watching.next_response().await;
-    assert!(late.events.len() == 4 && previous(late).is_empty());
+    assert!(previous(late) == deleted);
 }
 
 #[tokio::test]

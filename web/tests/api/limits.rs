@@ -179,8 +179,8 @@ async fn begin_to_read(
         http::Request::post(format!("/etcdserverpb.KV/{method}")).header("content-type", "application/grpc");
     let request = request.extension(connection.clone()).body(tonic::body::Body::new(Unfinished(vec![bytes])));
     let mut body = tower::ServiceExt::oneshot(routes, request.unwrap()).await.unwrap().into_body();
-    let _prefix = body.frame().await;
-    (body.frame().await.unwrap().unwrap().into_data().unwrap(), body)
+    // The frame holds the memory of its slice. It begins with the five bytes before a message.
+    (body.frame().await.unwrap().unwrap().into_data().unwrap().slice(5..), body)
 }
 
 #[tokio::test]

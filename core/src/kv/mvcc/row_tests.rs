@@ -58,7 +58,7 @@ fn the_stored_rows_never_change() {
 #[test]
 fn a_row_of_unknown_kind_or_truncated_is_not_parsed() {
     assert!(Row::parse(Bytes::new()).is_none());
-    assert!(Row::parse(Bytes::from_static(b"\x03\x0a\x01k")).is_none());
+    assert!(Row::parse(Bytes::from_static(b"\x04\x0a\x01k")).is_none());
     let whole = Row::put(&fields(&example()), Value::Plain(b"bar")).into_stored();
     assert!(Row::parse(whole.slice(..5)).is_none());
     assert!(Row::parse(whole).is_some());

@@ -193,7 +193,7 @@ impl<R: StateReader> Store<R> {
 
     /// The memory of the index. Takes constant time.
     pub fn index_bytes(&self) -> u64 {
-        self.index.marks().memory_bytes
+        self.index.marks().memory.bytes
     }
 
     /// The version that a change has replaced. A put that creates its key has none, even if the same txn has

@@ -481,7 +481,8 @@ fn a_memtable_that_is_full_after_a_restart_blocks_no_write() {
 
 #[test]
 fn single_large_rows_become_a_file_before_the_memtable_is_full() {
-    for (rows, row_bytes, left) in [(3, 1_000_000, 0), (30, 100_000, 30)] {
+    // The first large row gets a filler.
+    for (rows, row_bytes, left) in [(3, 1_000_000, 0), (30, 100_000, 31)] {
         let directory = tempfile::tempdir().unwrap();
         let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
         let mut writer = writer::StateWriter::new(store).unwrap();

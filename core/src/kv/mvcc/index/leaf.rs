@@ -17,7 +17,7 @@ pub(crate) use stored::{LeafReader, LeafWriter};
 use super::bound::Bound;
 use super::history::History;
 use super::version::{PACKED_BYTES_MAX, Run, Version};
-use super::{Key, Marks, Size};
+use super::{Key, Marks, Size, marks::Memory};
 use crate::kv::mvcc::revision_id::{after, first_of};
 use crate::kv::mvcc::tree::{Join as _, Leaf, Search, Sum};
 use crate::types::{LeaseId, Revision, RevisionId};
@@ -52,7 +52,7 @@ pub(crate) struct PackedLeaf {
     bytes: Vec<u8>,
     /// In no order. An element is empty if and only if no slot names it.
     sides: Option<Arc<Vec<Side>>>,
-    marks: Marks,
+    marks: Marks<()>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -286,7 +286,7 @@ impl PackedLeaf {
     /// Removes the versions that a compaction at `revision` has made unreadable, but at most `limit` of them.
     /// Returns their size.
     pub fn compact(&mut self, revision: Revision, limit: u64) -> Size {
-        let (mut removed, mut kept) = (Size::default(), Marks::default());
+        let (mut removed, mut kept) = (Size::default(), Marks::<()>::default());
         for at in (0..self.len()).rev() {
             let record = self.entry(at);
             let (end, mut last) = (record.kept_from(revision), None);
@@ -345,7 +345,7 @@ impl PackedLeaf {
                 size: record.slot().size,
             };
             leaf.keys += 1;
-            leaf.marks = leaf.marks.join(record.leaf.marks);
+            leaf.marks = leaf.marks.and(record.leaf.marks);
         }
         sides.shrink_to_fit();
         leaf.sides = (!sides.is_empty()).then(|| Arc::new(sides));
@@ -463,9 +463,9 @@ impl Leaf for PackedLeaf {
         });
         let bytes = size_of::<Self>() + PARENT_BYTES + self.bytes.len() + SPARE_BYTES + sides.sum::<usize>();
         // The allocator rounds sizes up.
-        let memory_bytes = (bytes + bytes / 8) as u64;
+        let bytes = (bytes + bytes / 8) as u64;
         let has_keys = self.slots[..self.len()].iter().any(|slot| slot.measure().count > 0);
-        Marks { memory_bytes, emptied_bytes: if has_keys { 0 } else { memory_bytes }, ..self.marks }
+        self.marks.with(Memory { bytes, emptied_bytes: if has_keys { 0 } else { bytes } })
     }
 
     fn split_off(&mut self, at: usize) -> Self {

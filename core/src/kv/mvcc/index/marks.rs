@@ -8,27 +8,31 @@ use crate::types::Revision;
 
 /// Each revision may err towards more work: both halves of a split leaf inherit its marks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Marks {
+pub(crate) struct Marks<M = Memory> {
     /// No key was changed after this revision.
     pub written: Revision,
     /// No key was created or deleted after this revision.
     pub recounted: Revision,
     /// A compaction at an earlier revision than this one removes no version.
     pub compactable: Revision,
-    /// 0 within a leaf, which computes it on demand.
-    pub memory_bytes: u64,
-    /// The part of it in leaves whose keys are all deleted.
+    pub memory: M,
+}
+
+/// The memory below a node. A leaf computes it on demand, and stores `()` instead.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Memory {
+    pub bytes: u64,
+    /// The part in leaves whose keys are all deleted.
     pub emptied_bytes: u64,
 }
 
-impl Default for Marks {
+impl<M: Default> Default for Marks<M> {
     fn default() -> Self {
         Self {
             written: Revision(0),
             recounted: Revision(0),
             compactable: Revision(i64::MAX),
-            memory_bytes: 0,
-            emptied_bytes: 0,
+            memory: M::default(),
         }
     }
 }
@@ -36,17 +40,29 @@ impl Default for Marks {
 impl Join for Marks {
     #[inline]
     fn join(self, other: Self) -> Self {
+        let bytes = self.memory.bytes + other.memory.bytes;
+        let emptied_bytes = self.memory.emptied_bytes + other.memory.emptied_bytes;
+        self.with(()).and(other.with(())).with(Memory { bytes, emptied_bytes })
+    }
+}
+
+impl<M: Copy> Marks<M> {
+    pub const fn with<N>(self, memory: N) -> Marks<N> {
+        Marks { written: self.written, recounted: self.recounted, compactable: self.compactable, memory }
+    }
+}
+
+impl Marks<()> {
+    #[inline]
+    pub fn and(self, other: Self) -> Self {
         Self {
             written: self.written.max(other.written),
             recounted: self.recounted.max(other.recounted),
             compactable: self.compactable.min(other.compactable),
-            memory_bytes: self.memory_bytes + other.memory_bytes,
-            emptied_bytes: self.emptied_bytes + other.emptied_bytes,
+            memory: (),
         }
     }
-}
 
-impl Marks {
     /// Notes a version that follows `before` among the versions of its key.
     #[inline]
     pub fn note(&mut self, before: Option<&Version>, version: &Version) {
@@ -58,6 +74,6 @@ impl Marks {
             None => Self::default().compactable,
         };
         let compactable = if version.is_tombstone() { compactable.min(revision.next()) } else { compactable };
-        *self = self.join(Self { written: revision, recounted, compactable, ..Self::default() });
+        *self = self.and(Self { written: revision, recounted, compactable, memory: () });
     }
 }

@@ -96,6 +96,8 @@ impl Member {
     }
 
     fn tend(&mut self) {
+        self.machine.sweep(false);
+        self.machine.flush(&mut Vec::new());
         if self.writer.tend().unwrap() {
             self.step(MachineInput::Cleaned(self.writer.store.reader()));
         }

@@ -170,7 +170,7 @@ pub(in crate::api::console) fn explain_alarm(kind: AlarmKind) -> (&'static str, 
         AlarmKind::DiskFull => (
             "No majority of the members has room on its disks and in its memory. The cluster serves reads and \
              deletes, but no puts.",
-            "Enlarge what is short, or delete keys and run `quorate compaction` with the newest revision. The leader \
+            "Enlarge the disks or the memory, or delete keys and run `quorate compaction` with the newest revision. The leader \
              clears the alarm once a majority has room.",
         ),
         AlarmKind::Superseded => (

@@ -159,7 +159,10 @@ fn each_symptom_of_a_member_has_its_finding() {
     warns(|report| report.symptoms.full_in_s = Some(600.0), Kind::Quota, "in about 10 minutes");
     warns(|report| report.symptoms.request_ms = 200.0, Kind::Overload, "user bob");
     warns(
-        |report| (report.symptoms.bulk_waits_per_s, report.symptoms.request_ms) = (9.0, 90.0),
+        |report| {
+            let symptoms = &mut report.symptoms;
+            (symptoms.bulk_waits_per_s, symptoms.pending, symptoms.request_ms) = (9.0, 4.0, 120.0);
+        },
         Kind::Overload,
         "user eve",
     );
