@@ -1,8 +1,8 @@
 //! Writes the files of a member that starts from a snapshot or from etcd's data: a state store, and a log
 //! that continues it.
 //!
-//! A starting member imports the data directory of etcd with [`etcd_data`]. The commands that restore and migrate
-//! fill an [`Import`] themselves.
+//! A starting member imports the data directory of etcd with [`etcd_data`]. A restore fills an
+//! [`Import`] itself.
 
 pub mod etcd_data;
 
@@ -247,7 +247,7 @@ pub fn rename(from: &Path, to: &Path) -> Result<()> {
     durable::rename(from, to).map_err(|error| StorageError::Rename(from.into(), to.into(), error))
 }
 
-/// Rejects a data directory in which `snapshot restore` or `migrate` was interrupted. Otherwise, the member
+/// Rejects a data directory in which `snapshot restore` was interrupted. Otherwise, the member
 /// would start without data.
 ///
 /// # Errors

@@ -16,7 +16,6 @@ mod examples;
 mod hostile;
 mod incidents;
 mod launchers;
-mod migrate;
 mod mixed_load;
 mod operators;
 mod partitions;

@@ -2,7 +2,7 @@
 
 use harness::{
     authority::Authority,
-    backup::{Backup, member_flags, restore},
+    backup::{Backup, restore},
     content,
     prelude::*,
     secured::prepare_peers,
@@ -79,17 +79,11 @@ impl Site {
 }
 
 #[tokio::test]
-async fn a_secured_etcd_is_backed_up_and_migrated() -> Result<()> {
+async fn a_secured_etcd_is_backed_up_and_checked_for_a_switch() -> Result<()> {
     for server in [Server::EtcdV2, Server::Etcd] {
         let site = Site::start(server, 1).await?;
         site.check_backups().await.context(server.name())?;
-        let migrate = format!("migrate --from {}", site.urls[0]);
-        assert_contains(&site.run(&format!("{migrate} --check"))?, &["enabled"]);
         site.run(&format!("migrate --check --pid {}", site.cluster.members[0].pid()?))?;
-        let copy = |member: &Member| {
-            site.run(&format!("{migrate} --yes {}", member_flags(member).join(" "))).map(drop)
-        };
-        site.check_copy("migration", copy).await.context(server.name())?;
     }
     Ok(())
 }

@@ -23,6 +23,32 @@ async fn a_killed_etcd_3_7_with_client_certificates_continues_as_quorate() -> Re
 }
 
 #[tokio::test]
+async fn a_member_that_cannot_join_the_others_leaves_the_files_of_etcd_in_place() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Etcd, 3, &[]).await?;
+    cluster.set("k", "v").await?;
+    let moved = format!("http://{}", free_address()?);
+    // The first is swapped alone, as in a rolling update. The second has also lost its address.
+    for (url, reason) in [(None, "etcd still runs as the member"), (Some(moved), "is not reachable there")] {
+        let member = &mut cluster.members[2];
+        member.stop().await?;
+        let arguments = member.arguments.clone();
+        for (flag, url) in
+            ["--listen-peer-urls", "--initial-advertise-peer-urls"].into_iter().zip(url.iter().cycle())
+        {
+            member.set(flag, url);
+        }
+        member.binary = programs::quorate()?;
+        member.spawn()?;
+        assert!(!member.wait_end().await?.success());
+        assert_contains(&member.log_text()?, &[reason, "nothing was changed"]);
+        (member.binary, member.arguments) = (Server::Etcd.binary()?, arguments);
+        member.start().await?;
+        assert_eq!(member.client.value("k").await?, "v");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_start_of_etcd_on_the_data_of_quorate_does_no_harm() -> Result<()> {
     let mut cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
     cluster.set("k", "from Quorate").await?;

@@ -22,7 +22,7 @@ pub fn save(cluster: &Cluster, flags: &[&str]) -> Result<String> {
 }
 
 /// The flags of a member that a program needs to create the member's data directory.
-pub fn member_flags(member: &Member) -> Vec<String> {
+fn member_flags(member: &Member) -> Vec<String> {
     let options = ["--name", "--data-dir", "--wal-dir", "--initial-cluster", "--initial-advertise-peer-urls"];
     let flag = |option| Some(format!("{option}={}", member.option(option)?));
     options.into_iter().chain(["--encryption-key-file"]).filter_map(flag).collect()

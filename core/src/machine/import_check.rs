@@ -1,4 +1,4 @@
-//! Compares the members of a cluster that starts from files: from etcd's data, a snapshot or a migration.
+//! Compares the members of a cluster that starts from files: from etcd's data or a snapshot.
 //!
 //! ```text
 //!  entries of etcd    Begin                        Report, Report, ..

@@ -2,11 +2,12 @@
 //! restore` has made. The files of etcd stay unchanged; they are moved aside when the import is complete.
 //!
 //! `conversion` reads the files, with the help of `entry`, `members`, `permissions` and `v2_store`. [`Places`]
-//! knows where the files are, and moves them.
+//! knows where the files are, and moves them. `neighbours` asks the other members first.
 
 mod conversion;
 mod entry;
 mod members;
+mod neighbours;
 mod permissions;
 mod places;
 mod v2_store;
@@ -52,6 +53,9 @@ pub(crate) fn take_over(config: &Config) -> Result<()> {
 fn import(config: &Config, places: &Places) -> Result<()> {
     let Converted { database, state, destination, log, members, notes, .. } =
         convert(places, Flags::of(config))?;
+    if let Some(own) = members.iter().find(|member| member.id == log.identity.member.to_string()) {
+        neighbours::check(config, own, &members).context("nothing was changed")?;
+    }
     let directory = places.unfinished().create(config.encryption_key_file.as_deref())?;
     let (identity, replayed) =
         (log.identity.clone(), log.entries.iter().filter(|entry| entry.id > destination.applied).count());

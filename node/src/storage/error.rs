@@ -50,7 +50,7 @@ pub enum StorageError {
     #[error("cannot rename {0} to {1}")]
     Rename(PathBuf, PathBuf, #[source] io::Error),
     #[error(
-        "{root} is incomplete, because `quorate snapshot restore` or `quorate migrate` was interrupted: run \
+        "{root} is incomplete, because `quorate snapshot restore` was interrupted: run \
          that command again, or delete {unfinished} to start without data"
     )]
     Interrupted { root: PathBuf, unfinished: PathBuf },

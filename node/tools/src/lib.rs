@@ -77,7 +77,7 @@ enum ClientCommand {
     /// Save, inspect and restore snapshots of a member
     #[command(subcommand)]
     Snapshot(snapshot::Request),
-    /// Copy a running etcd cluster and switch over, or check a switch in place
+    /// Check whether Quorate can start in the place of the etcd on this machine
     Migrate(migrate::Options),
     /// Back up a cluster continuously, so that any moment can be restored
     Backup(backup::Options),
@@ -189,7 +189,7 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
         ClientCommand::Backup(options) => Box::pin(backup::run(&connection.client().await?, options)).await,
         ClientCommand::Snapshot(request) => Box::pin(snapshot::run(&connection, request)).await,
         ClientCommand::Status(options) => Box::pin(status::run(&connection, options)).await,
-        ClientCommand::Migrate(options) => migrate::run(&connection, options).await,
+        ClientCommand::Migrate(options) => Box::pin(migrate::run(&connection, options)).await,
         ClientCommand::Recover(options) => recover::run(&connection, options).await,
         ClientCommand::Check(options) => check::run(&options),
         ClientCommand::Demo(options) => Box::pin(demo::run(options)).await,

@@ -1,199 +1,123 @@
-//! `quorate migrate`: copies a running etcd cluster to the data directory of a new member, keeps the copy up
-//! to date, and then switches over.
-//!
-//! ```text
-//!  source ── watch ───────> file of changes ──┐
-//!     └───── snapshot ────> base ─────────────┴──> import thread ──> data directory
-//!
-//!  1. copy           base, then changes until few are left
-//!  2. confirmation   by the operator, or by the switch-over of another new member
-//!  3. fence          the source rejects writes, so its newest revision is final
-//!  4. rest           last changes, leases, users; the hash of all keys must be that of the source
-//!  5. completion     the fence stays, and the data directory appears under its name
-//! ```
-//!
-//! Until step 5, any failure lowers the fence, and the source continues. The operator runs this command once
-//! for each new member. One of these processes raises the fence, and the others notice it.
-//!
-//! [`attempt`] begins the copy, and [`live_copy`] takes it through all steps.
+//! `quorate migrate --check`: finds the etcd of this machine, and prints what would go wrong if
+//! Quorate started in its place. [`rehearsal`] has the checks.
 
-mod attempt;
-mod changes;
-mod confirmation;
-mod copy;
-mod fence;
-mod in_place;
-mod input;
-mod inspection;
-mod live_copy;
 mod rehearsal;
-mod source;
 
 use crate::{
-    client::{Client, Connection},
-    new_member::{self, NewMember},
-    output::{Outcome, print, report},
+    client::Connection,
+    output::{Outcome, print_line},
 };
-use anyhow::{Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
-use confirmation::Confirmation;
-use indicatif::{ProgressBar, ProgressStyle};
-use quorate_node::storage::keep_files_private;
-use quorate_web::proto::etcdserverpb::alarm_request::AlarmAction;
-use source::Writes;
-use std::{cell::Cell, fmt, process::ExitCode, sync::Arc, time::Duration};
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    time::{Instant, sleep},
+use quorate_config::Config;
+use rehearsal::Findings;
+use std::{
+    env,
+    ffi::{OsStr, OsString},
+    fs, io,
+    os::unix::{
+        ffi::OsStrExt as _,
+        fs::{MetadataExt as _, chroot},
+    },
+    path::{Path, PathBuf},
+    process::ExitCode,
 };
-use tonic::Status;
-
-/// Interval at which a command looks for the switch-over of another one.
-const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Args, Debug)]
 pub struct Options {
-    /// Client URLs of the etcd cluster to copy, comma separated
-    #[arg(long, value_name = "URLS", value_delimiter = ',', required_unless_present = "check")]
-    from: Vec<String>,
-    /// Change nothing, and list problems. With --from, check a copy of that cluster. Without --from, check a start
-    /// of Quorate in the place of the etcd that runs on this machine, with its flags and data
-    #[arg(long)]
+    /// Change nothing, and list the problems of a start of Quorate with the flags and data of the etcd on this machine
+    #[arg(long, required = true)]
     check: bool,
-    #[command(flatten)]
-    in_place: in_place::Flags,
-    /// Copy a cluster of etcd 3.4 or 3.5 although its v2 keys and v2 users stay behind
-    #[arg(long)]
-    without_v2: bool,
-    /// Switch over without confirmation as soon as the copy is up to date
-    #[arg(long)]
-    yes: bool,
-    /// Abort the switch-over if it refuses writes for longer than this
-    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
-    max_pause: u64,
-    /// Run the process that holds the fence
-    #[arg(long, hide = true)]
-    hold_fence: bool,
-    #[command(flatten)]
-    member: new_member::Flags,
+    /// The process of etcd, if several run on this machine
+    #[arg(long, conflicts_with = "member_flags")]
+    pid: Option<u32>,
+    /// Certificates of etcd's clients, in PEM, comma separated. Their keys are not needed
+    #[arg(long, value_name = "FILES", value_delimiter = ',')]
+    client_certs: Vec<PathBuf>,
+    /// The flags that Quorate will get (default: the flags and variables of the running etcd)
+    #[arg(last = true, value_name = "FLAGS")]
+    member_flags: Vec<OsString>,
 }
 
-/// The copy must begin again.
-#[derive(Debug, thiserror::Error)]
-enum Again {
-    #[error("the source has changed too much since the copy began")]
-    TooManyChanges,
-    #[error("the source has compacted changes that were not copied yet")]
-    Compacted,
-    #[error("the switch-over was aborted by another command")]
-    Aborted,
-}
+type Environment = Vec<(OsString, OsString)>;
 
-pub async fn run(connection: &Connection, options: Options) -> Outcome {
-    keep_files_private();
-    if options.from.is_empty() {
-        return Box::pin(in_place::check(connection, options.in_place)).await;
-    }
-    let client = Client::new(&connection.to(&options.from))?;
-    if options.hold_fence {
-        return fence::hold(&client, Duration::from_secs(options.max_pause)).await;
-    }
-    let mut stops =
-        [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
-    let mut confirmation = Confirmation::new()?;
-    let inspection = inspection::inspect(&client, options.without_v2).await?;
-    if options.check {
-        print(&inspection.to_string())?;
-        report(
-            "this was the check of a copy. Before a start on etcd's data, run it without --from on each machine",
-        );
-        return Ok(ExitCode::SUCCESS);
-    }
-    report(inspection.to_string().trim_end());
-    let migration = Migration {
-        member: Arc::new(NewMember::new(&options.member)?),
-        client,
-        bar: ProgressBar::new_spinner(),
-        is_final: Cell::new(false),
-        options,
+pub async fn run(connection: &Connection, flags: Options) -> Outcome {
+    // These files may be outside of etcd's container.
+    let own = Some(&connection.cert).filter(|cert| !cert.is_empty()).map(PathBuf::from);
+    let clients = flags
+        .client_certs
+        .into_iter()
+        .chain(own)
+        .map(|file| Ok((quorate_node::net::tls::files::chain(&file)?, file)));
+    let clients = clients.collect::<Result<Vec<_>>>()?;
+    let (arguments, environment) = if flags.member_flags.is_empty() {
+        let pid = flags.pid.map_or_else(find_etcd, Ok)?;
+        print_line(format_args!("checking a start of Quorate in the place of process {pid}"))?;
+        enter(pid).map_err(|error| {
+            let remedy = if error.kind() == io::ErrorKind::PermissionDenied {
+                "; run this command as root"
+            } else {
+                ""
+            };
+            anyhow!("cannot inspect process {pid}: {error}{remedy}")
+        })?
+    } else {
+        (flags.member_flags, env::vars_os().collect())
     };
-    migration.bar.set_style(ProgressStyle::with_template("{spinner} {msg}")?);
-    let outcome = tokio::select! {
-        outcome = Box::pin(migration.run(&mut confirmation)) => outcome,
-        () = migration.stopped(&mut stops) => Err(anyhow!("stopped by a signal; the source is unchanged")),
+    let Findings { problems, notes } = match Config::read(arguments, environment) {
+        Ok(config) => rehearsal::rehearse(&config, &clients).await,
+        Err(usage) => Findings {
+            problems: vec![format!(
+                "Quorate rejects the flags: {}",
+                usage.message.lines().next().unwrap_or_default()
+            )],
+            notes: vec![
+                "nothing else was checked. Give corrected flags: quorate migrate --check -- FLAGS".into(),
+            ],
+        },
     };
-    migration.bar.finish_and_clear();
-    if outcome.is_err() {
-        // The unfinished files may have filled the disk.
-        let _ = migration.member.unfinished.remove();
-    }
-    outcome.map(|()| ExitCode::SUCCESS)
+    problems.iter().try_for_each(|problem| print_line(format_args!("problem: {problem}")))?;
+    notes.iter().try_for_each(|note| print_line(format_args!("note: {note}")))?;
+    ensure!(problems.is_empty(), "do not stop etcd yet: solve each problem, and check again");
+    print_line("no problem was found. Check the other members, too, each on its machine")?;
+    Ok(ExitCode::SUCCESS)
 }
 
-struct Migration {
-    client: Client,
-    options: Options,
-    member: Arc<NewMember>,
-    bar: ProgressBar,
-    /// Whether the source may have been told that its data has moved. Then it is too late to stop.
-    is_final: Cell<bool>,
+fn find_etcd() -> Result<u32> {
+    let processes = fs::read_dir("/proc").context("cannot read /proc")?.flatten();
+    let named =
+        processes.filter(|process| fs::read(process.path().join("comm")).is_ok_and(|name| name == b"etcd\n"));
+    let found: Vec<u32> = named.filter_map(|process| process.file_name().to_str()?.parse().ok()).collect();
+    match found[..] {
+        [pid] => Ok(pid),
+        [] => bail!("no process on this machine is called etcd: give its --pid, or its flags after `--`"),
+        _ => bail!("several processes are called etcd: choose one of {found:?} with --pid"),
+    }
 }
 
-impl Migration {
-    async fn run(&self, confirmation: &mut Confirmation) -> Result<()> {
-        self.settle().await?;
-        loop {
-            match Box::pin(self.attempt(confirmation)).await {
-                Err(error) if error.is::<Again>() => {
-                    self.say(format_args!("{error}; copying all data again"))
-                }
-                outcome => return outcome,
-            }
-        }
+/// Returns the arguments and variables of a process. From now on, paths mean the same as for that process,
+/// which may be in a container.
+fn enter(pid: u32) -> io::Result<(Vec<OsString>, Environment)> {
+    let process = PathBuf::from(format!("/proc/{pid}"));
+    let words = |file| -> io::Result<Vec<OsString>> {
+        let text = fs::read(process.join(file))?;
+        let words = text.strip_suffix(b"\0").unwrap_or(&text).split(|byte| *byte == 0);
+        Ok(words.map(|word| OsStr::from_bytes(word).to_owned()).collect())
+    };
+    let variable =
+        |word: &OsString| word.to_str()?.split_once('=').map(|(name, value)| (name.into(), value.into()));
+    let launch = (words("cmdline")?.split_off(1), words("environ")?.iter().filter_map(variable).collect());
+    let identity = |path: PathBuf| fs::metadata(path).map(|found| (found.dev(), found.ino()));
+    let shares =
+        |part| io::Result::Ok(identity(process.join(part))? == identity(Path::new("/proc/self").join(part))?);
+    if !shares("ns/net")? {
+        return Err(io::Error::other(format!(
+            "it has a network of its own; put `nsenter --net --target {pid}` before this command"
+        )));
     }
-
-    /// Returns when a signal stops the migration.
-    async fn stopped(&self, signals: &mut [Signal; 3]) {
-        let [interrupt, terminate, hangup] = signals;
-        loop {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-                _ = hangup.recv() => {}
-            }
-            if !self.is_final.get() {
-                return;
-            }
-        }
+    env::set_current_dir(process.join("cwd"))?;
+    if !shares("ns/mnt")? || !shares("root")? {
+        chroot(process.join("root"))?;
     }
-
-    /// Waits until no switch-over is in progress. A fence that is still up after `--max-pause` is lowered, on
-    /// the assumption that the processes that raised it were killed.
-    async fn settle(&self) -> Result<Writes, Status> {
-        let began = Instant::now();
-        loop {
-            match source::writes_of_all(&self.client).await? {
-                Writes::Fenced if began.elapsed() < self.max_pause() => sleep(POLL).await,
-                Writes::Fenced => {
-                    // If the process that raised the fence is still running, it notices any new writes and
-                    // aborts its switch-over.
-                    source::set_alarm(&self.client, AlarmAction::Deactivate, source::FENCE).await?;
-                    self.say(
-                        "an interrupted switch-over had left the source without writes; they are resumed",
-                    );
-                }
-                settled => return Ok(settled),
-            }
-        }
-    }
-
-    const fn max_pause(&self) -> Duration {
-        Duration::from_secs(self.options.max_pause)
-    }
-
-    /// Prints a line above the progress display.
-    fn say(&self, line: impl fmt::Display) {
-        self.bar.suspend(|| report(line));
-    }
+    Ok(launch)
 }

@@ -1,7 +1,6 @@
 //! A seeded history runs on etcd, migrates to Quorate, and continues through outages and restores. One backup
 //! directory follows all of it. Each copy and each restored moment must be equal to a model.
 
-use crate::migrate::{READY, migrate};
 use harness::{
     backup::{Backup, NO_VERIFICATION},
     history::sealed_log::MASTER_KEY_LINE,
@@ -161,21 +160,18 @@ impl Life {
     async fn migrate(&mut self) -> Result<()> {
         self.set_alarm(false).await?;
         self.backup.process.kill()?;
-        let mut member = self.cluster.new_member("migrated")?;
+        self.change().await?;
+        let keys = self.cluster.path("keys");
+        let member = &mut self.cluster.members[0];
+        member.stop().await?;
         member.binary = programs::quorate()?;
         member.arguments.push("--enable-v2=true".into());
         if self.backup.key_flag.is_some() {
-            member.set("--encryption-key-file", &self.cluster.path("keys"));
+            member.set("--encryption-key-file", &keys);
         }
-        let mut migration = migrate(&self.cluster, &member, &[ROOT])?;
-        self.change().await?;
-        migration.wait_logged(&[READY]).await?;
-        self.change().await?;
-        migration.signal(nix::sys::signal::SIGUSR1)?;
-        migration.wait_success().await?;
         member.start().await?;
         assert_eq!(Model::read(&member.client).await?, self.model, "after the migration");
-        (self.cluster.server, self.cluster.members[0]) = (Server::Quorate, member);
+        self.cluster.server = Server::Quorate;
         self.start_backup().await
     }
 

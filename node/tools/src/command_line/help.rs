@@ -40,7 +40,7 @@ member add m4 --peer-urls https://10.0.0.4:2380 --learner
 member promote 8e9e05c52164694d
 member remove 8e9e05c52164694d
 member update 8e9e05c52164694d --peer-urls https://10.0.0.5:2380
-migrate --check --from 10.0.0.1:2379
+migrate --check --client-certs apiserver-etcd-client.crt
 move-leader 8e9e05c52164694d --endpoints 10.0.0.1:2379,10.0.0.2:2379
 publish news hello
 put /app/colour blue
@@ -84,12 +84,10 @@ const SHORT_OPTIONS_MAX: usize = 6;
 pub fn uses(names: &[&str], id: &str) -> bool {
     let is_etcdctl = names.first().is_some_and(|name| etcdctl::Command::has_subcommand(name));
     match (names, id) {
+        (["migrate"], id) => id == "cert",
         (["check" | "completion" | "completions" | "demo" | "man-pages" | "version"], _)
         | (["snapshot", "status" | "hashkv" | "restore"], _)
-        | (
-            ["migrate" | "recover"],
-            "endpoints" | "discovery_srv" | "discovery_srv_name" | "insecure_discovery",
-        )
+        | (["recover"], "endpoints" | "discovery_srv" | "discovery_srv_name" | "insecure_discovery")
         | (["compaction" | "defrag"] | ["auth", "enable" | "disable"], "write_out" | "hex")
         | (["snapshot", "save"] | ["recover" | "status" | "top"], "patience") => false,
         (["snapshot", "save"] | ["status" | "top"], "command_timeout") => true,

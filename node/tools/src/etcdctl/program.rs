@@ -73,7 +73,7 @@ pub enum Check {
 pub fn replacement(words: &[&str]) -> Option<&'static str> {
     Some(match words {
         ["make-mirror", ..] => {
-            "make-mirror is missing: use that of etcd's own etcdctl, which works with Quorate. To move a whole cluster, use `quorate migrate`"
+            "make-mirror is missing: use that of etcd's own etcdctl, which works with Quorate. To move a whole cluster, restore its snapshot, or start Quorate on its data"
         }
         ["check", "datascale", ..] => {
             "check datascale is missing: use `check perf`, and watch the metric process_resident_memory_bytes"
