@@ -41,7 +41,7 @@ pub async fn changed(client: &Client, keys: &RangeRequest, from: i64) -> Result<
 ///
 /// # Errors
 /// As [`follow`].
-pub async fn follow_revisions<T>(
+async fn follow_revisions<T>(
     client: &Client,
     keys: &RangeRequest,
     from: i64,

@@ -18,7 +18,7 @@ pub use places::{Found, Places};
 
 use super::Import;
 use crate::{startup::unusable_files, storage::data_dir};
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use nix::fcntl::FlockArg;
 use quorate_config::Config;
 

@@ -238,11 +238,6 @@ impl Client {
     pub async fn status(&self, member: &Channel, limit: Duration) -> Option<StatusResponse> {
         timeout(limit, self.ask_member(member, member_status)).await.ok()?.ok()
     }
-
-    /// As [`newest_revision`], from any member.
-    pub async fn revision(&self) -> Result<i64, Status> {
-        self.ask(newest_revision).await
-    }
 }
 
 /// The newest revision, which includes all acknowledged writes, because the read needs a quorum. Afterwards,

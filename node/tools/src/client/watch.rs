@@ -1,6 +1,6 @@
 //! Waits for changes of keys, and converts them to rows of a snapshot.
 
-pub use quorate_node::client::watch::{changed, follow, follow_revisions};
+pub use quorate_node::client::watch::{changed, follow};
 
 use super::{Client, requests::only};
 use bytes::Bytes;

@@ -19,7 +19,7 @@ use super::history::History;
 use super::version::{PACKED_BYTES_MAX, Run, Version};
 use super::{Key, Marks, Size, marks::Memory};
 use crate::kv::mvcc::revision_id::{after, first_of};
-use crate::kv::mvcc::tree::{Join as _, Leaf, Search, Sum};
+use crate::kv::mvcc::tree::{Leaf, Search, Sum};
 use crate::types::{LeaseId, Revision, RevisionId};
 use alloc::{sync::Arc, vec::Vec};
 use core::{cmp::Ordering, fmt, ops::Range};
