@@ -5,6 +5,11 @@ replicas: 3
 # With "existing", members that have all lost their data never start an empty cluster. `restore.from` overrides this.
 initialClusterState: new
 
+# A parent chart shares these values with all its charts.
+global:
+  imageRegistry: "" # replaces the registry of `image.repository`
+  storageClass: "" # replaces `persistence.storageClass`
+
 image:
   repository: quorate
   tag: "" # default: the version of the chart
@@ -19,7 +24,14 @@ clusterDomain: cluster.local
 # Kubernetes rejects later changes of these values. To grow a volume, edit its claim.
 persistence:
   size: 10Gi
-  storageClass: "" # default: that of the cluster
+  storageClass: "" # default: that of the cluster; "-" is no class
+# Whether the claims stay. With Delete, the data is lost together with the release or the member.
+persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
+
+# Without a retention, the history grows until a client compacts it.
+autoCompaction:
+  mode: periodic # or revision
+  retention: "" # a duration such as 1h, or a number of revisions
 
 # `secretName` or `certManager.enabled` turns TLS on. Decide this before the installation.
 tls:
@@ -111,8 +123,11 @@ tolerations: []
 priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
+commonLabels: {} # for all objects and pods
+annotations: {} # of the stateful set
+sidecars: [] # more containers in the pod of each member
 
-extraArgs: [] # such as [--auto-compaction-retention=1h]
+extraArgs: [] # such as [--log-level=debug]
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []

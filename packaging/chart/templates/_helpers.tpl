@@ -44,6 +44,11 @@ metadata:
     app.kubernetes.io/instance: {{ include "quorate.name" $root | quote }}
     app.kubernetes.io/version: {{ quote $root.Chart.AppVersion }}
     app.kubernetes.io/managed-by: {{ $root.Release.Service }}
+    {{- range $label, $value := $root.Values.commonLabels }}
+    {{- if not (has (trimPrefix "app.kubernetes.io/" $label) (list "name" "instance" "version" "managed-by" "component") | and (contains "/" $label)) }}
+    {{ quote $label }}: {{ quote $value }}
+    {{- end }}
+    {{- end }}
 {{- end -}}
 
 {{/* A service named etcd would add variables ETCD_*, so service links are off. */}}
@@ -61,7 +66,12 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 
 {{- define "quorate.container" -}}
 {{- with .Values.image -}}
-image: "{{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}"
+{{- $repository := .repository -}}
+{{- with $.Values.global.imageRegistry -}}
+{{- /* The first part of a name is a registry only if it has a dot or a port, or is localhost. */ -}}
+{{- $repository = print (trimSuffix "/" .) "/" (regexReplaceAll "^([^/]*[.:][^/]*|localhost)/" $repository "") -}}
+{{- end -}}
+image: "{{ $repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}"
 imagePullPolicy: {{ .pullPolicy }}
 {{- end }}
 securityContext: {{ toJson .Values.securityContext }}

@@ -16,17 +16,19 @@ data:
 apiVersion: apps/v1
 kind: StatefulSet
 {{ include "quorate.metadata" (list . "") }}
+  annotations: {{ toJson .Values.annotations }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-members
   # A new cluster needs all members before one of them is ready.
   podManagementPolicy: Parallel
   minReadySeconds: 10
+  persistentVolumeClaimRetentionPolicy: {{ toJson .Values.persistentVolumeClaimRetentionPolicy }}
   selector:
     matchLabels: {{- include "quorate.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge (include "quorate.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      labels: {{- merge (include "quorate.selector" . | fromYaml) .Values.podLabels .Values.commonLabels | toYaml | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "quorate.pod" . | nindent 6 }}
@@ -96,6 +98,10 @@ spec:
             {{- else }}
             - --initial-cluster-state={{ .Values.initialClusterState }}
             {{- end }}
+            {{- with .Values.autoCompaction.retention }}
+            - --auto-compaction-mode={{ $.Values.autoCompaction.mode }}
+            - --auto-compaction-retention={{ kindIs "string" . | ternary . (int64 .) }}
+            {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
@@ -143,6 +149,9 @@ spec:
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
+        {{- range .Values.sidecars }}
+        - {{ toJson . }}
+        {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
         {{- range $volume, $secret := $secrets }}
@@ -159,8 +168,8 @@ spec:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ quote . }}
+        {{- with .Values.global.storageClass | default .Values.persistence.storageClass }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         resources:
           requests: {storage: {{ .Values.persistence.size }}}

@@ -24,7 +24,7 @@ spec:
   backoffLimit: 20
   template:
     metadata:
-      labels: {{- merge (include "quorate.podLabels" (list . "users") | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      labels: {{- merge (include "quorate.podLabels" (list . "users") | fromYaml) .Values.podLabels .Values.commonLabels | toYaml | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "quorate.pod" . | nindent 6 }}

@@ -104,6 +104,24 @@ fn the_chart_passes_lint_and_rejects_invalid_values() -> Result<()> {
 }
 
 #[test]
+fn the_usual_values_of_charts_take_effect() -> Result<()> {
+    for (values, text) in [
+        ("global.imageRegistry=mirror.test", r#"image: "mirror.test/quorate:"#),
+        ("global.imageRegistry=mirror.test,image.repository=a.test:1/team/q", r#"image: "mirror.test/team/q:"#),
+        ("global.storageClass=fast,persistence.storageClass=slow", r#"storageClassName: "fast""#),
+        ("persistence.storageClass=-", r#"storageClassName: """#),
+        ("autoCompaction.mode=revision,autoCompaction.retention=1000000", "--auto-compaction-retention=1000000\n"),
+        ("persistentVolumeClaimRetentionPolicy.whenScaled=Delete", r#""whenScaled":"Delete""#),
+        ("commonLabels.team=a", r#""team": "a""#),
+        ("annotations.note=a", r#"annotations: {"note":"a"}"#),
+        ("sidecars[0].name=a,sidecars[0].image=b", r#"- {"image":"b","name":"a"}"#),
+    ] {
+        assert_contains(&render(values)?, &[text]);
+    }
+    Ok(())
+}
+
+#[test]
 fn cert_manager_is_asked_for_the_names_of_all_members() -> Result<()> {
     let objects = Objects::read(&render("tls.certManager.enabled=true")?)?;
     let certificates = objects.of_kind::<Value>("Certificate")?;
