@@ -72,7 +72,8 @@ async fn v2_keys_with_long_paths_count_towards_the_quota() -> Result<()> {
     /// for each key.
     const PATH_PARTS: usize = 250;
     const MEMORY_BYTES: u64 = 256 << 20;
-    let fixture = Fixture::start(1, &[SMALL_MEMORY, "--quota-backend-bytes=33554432"]).await?;
+    // With a larger quota, the memory of this member would be the limit.
+    let fixture = Fixture::start(1, &[SMALL_MEMORY, "--quota-backend-bytes=10485760"]).await?;
     let (keys, member) = (format!("http://{}/v2/keys", fixture.address), &fixture.members[0]);
     let (before, path) = (member.resident_bytes()?, format!("/{:063}", 0).repeat(PATH_PARTS));
     let mut accepted = 0;
@@ -82,9 +83,9 @@ async fn v2_keys_with_long_paths_count_towards_the_quota() -> Result<()> {
             break response;
         }
         accepted += 1;
-        assert!(accepted < 100, "the quota was never reached");
+        assert!(accepted < 7, "the quota was never reached");
     };
-    assert!(accepted > 10, "only {accepted} keys fit into the quota");
+    assert!(accepted > 3, "only {accepted} keys fit into the quota");
     assert_contains(&rejection.body_mut().read_to_string()?, &["database space exceeded"]);
     // The listing is larger than the budget for responses.
     assert_contains(&fixture.get_page("/v2/keys?recursive=true")?.1, &[r#""errorCode":300"#]);
