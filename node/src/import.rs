@@ -363,12 +363,17 @@ impl<'a> Import<'a> {
     /// # Errors
     /// The disk fails.
     pub fn finish(self, log: LogToContinue, state: &EtcdState, to: &Destination) -> Result<ImportedKeys> {
-        let Self { directory, importer, mut store } = self;
+        let directory = self.directory;
+        let imported = self.finish_state(state, to)?;
+        write_log(directory, log, to)?;
+        Ok(imported)
+    }
+
+    fn finish_state(self, state: &EtcdState, to: &Destination) -> Result<ImportedKeys> {
+        let Self { importer, mut store, .. } = self;
         let imported =
             importer.finish(state, to, &mut |batch| store.write(batch)).map_err(StorageError::Import)?;
         store.receiver.sync(IMPORTED_STATE)?;
-        drop(store);
-        write_log(directory, log, to)?;
         Ok(imported)
     }
 }

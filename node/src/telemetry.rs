@@ -7,7 +7,7 @@ pub(crate) mod log_file;
 pub(crate) mod log_queue;
 pub mod logging;
 pub(crate) mod member_names;
-pub(crate) mod process_metrics;
+pub mod process_metrics;
 pub(crate) mod slow_syncs;
 pub(crate) mod spans;
 pub(crate) mod threads;

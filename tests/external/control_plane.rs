@@ -1,7 +1,7 @@
 //! A real kube-apiserver keeps running while its three members, with the flags of kubeadm, switch from etcd to
 //! Quorate and back. The program comes from conda-forge, which needs `micromamba`.
 
-use harness::{authority::Authority, backup::restore, prelude::*, secured::prepare_peers};
+use harness::{authority::Authority, prelude::*, secured::prepare_peers};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
@@ -169,19 +169,9 @@ async fn a_control_plane_moves_to_quorate_and_back_without_a_loss() -> Result<()
     load.stop().await?;
     api.check(&from, &acknowledged).await?;
 
-    // The API server writes by itself, too. So the snapshot is from the stopped member with the newest log.
-    let (leader, snapshot) = (cluster.leader().await?, cluster.path("snapshot"));
-    cluster.kill_all()?;
-    programs::run_quorate(&[
-        "snapshot",
-        "save",
-        &snapshot,
-        "--data-dir",
-        &cluster.path(&cluster.members[leader].name),
-    ])?;
     for member in &mut cluster.members {
-        std::fs::remove_dir_all(&member.data_dir)?;
-        restore(&programs::etcd_tool("etcdutl")?, &snapshot, member)?;
+        member.stop().await?;
+        programs::run_quorate(&["migrate", "--back", &member.data_dir.display().to_string()])?;
         member.binary = Server::Etcd.binary()?;
     }
     cluster.start_all().await?;

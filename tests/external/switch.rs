@@ -1,7 +1,9 @@
-//! Switches clusters of etcd to Quorate in place. `heavy/switch.rs` has all combinations.
+//! Switches clusters of etcd to Quorate in place, and back. `heavy/switch.rs` has all combinations.
 
 mod cell;
 mod rehearsal;
+mod shadowed;
+mod way_back;
 
 use cell::{Security, Stop, rehearse, switch};
 use harness::{backup, content, namespace::Namespace, prelude::*};

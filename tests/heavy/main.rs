@@ -5,6 +5,7 @@ mod check_perf;
 mod examples;
 mod kubernetes;
 mod rust_client;
+mod shadowed;
 mod shapes;
 mod switch;
 

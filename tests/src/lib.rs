@@ -26,6 +26,7 @@ pub mod process;
 pub mod programs;
 pub mod random;
 pub mod secured;
+pub mod shadow;
 pub mod statistics;
 pub mod usage;
 pub mod users;

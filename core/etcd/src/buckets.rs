@@ -74,7 +74,10 @@ pub(super) fn rows<'a, R: StateReader>(
     versions: &'a Versions,
 ) -> Box<dyn Iterator<Item = Row> + 'a> {
     let is_new = move |key: &[u8]| after.is_none_or(|after| key > after);
-    let few = |rows: Vec<Row>| Box::new(rows.into_iter().filter(move |(key, _)| is_new(key)));
+    let few = |mut rows: Vec<Row>| {
+        rows.sort_unstable();
+        Box::new(rows.into_iter().filter(move |(key, _)| is_new(key)))
+    };
     match bucket {
         Bucket::Key => few(Vec::new()),
         Bucket::Alarm => few(alarms(view)),
@@ -124,9 +127,7 @@ fn alarms<R: StateReader>(view: &View<R>) -> Vec<Row> {
     // A restored cluster has other disks, and no member that would clear the alarm for this one. It also has
     // a lineage of its own, which nothing supersedes.
     let lasting = view.alarms().iter().filter(|alarm| alarm.kind == alarm.kind.public());
-    let mut rows: Vec<Row> = lasting.map(row).collect();
-    rows.sort_unstable();
-    rows
+    lasting.map(row).collect()
 }
 
 pub(super) const fn alarm_number(kind: AlarmKind) -> i64 {
@@ -199,8 +200,9 @@ fn lease(id: LeaseId, Lease { ttl_s, remaining_s, .. }: Lease) -> Vec<u8> {
     row
 }
 
+/// With leading zeros, etcd would not find the row when it removes the member.
 fn member_key(id: MemberId) -> Vec<u8> {
-    format!("{:016x}", id.0).into_bytes()
+    format!("{:x}", id.0).into_bytes()
 }
 
 fn member(Member { id, name, peer_urls, client_urls, is_learner }: &Member) -> String {
@@ -263,6 +265,5 @@ fn meta<R: StateReader>(view: &View<R>, versions: &Versions) -> Vec<Row> {
             ("scheduledCompactRev".into(), compacted),
         ]);
     }
-    rows.sort_unstable();
     rows
 }

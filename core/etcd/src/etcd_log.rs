@@ -1,13 +1,7 @@
 //! Reads the write-ahead log of an etcd member. The log has the member's ids, its vote, and the entries that
 //! its database or its v2 store lacks.
-//!
-//! ```text
-//!  record  length u64 | protobuf {type 1, crc 2, data 3} | padding to a multiple of 8
-//! ```
-//!
-//! The checksum of a record covers the data of all records so far. The first record of each file repeats the
-//! last checksum of the previous file.
 
+use crate::etcd_record::{EtcdEntry, EtcdFrame, EtcdRecord, EtcdRecords};
 use crate::reader::FileDamage;
 use alloc::{format, string::String, vec::Vec};
 use bytes::Bytes;
@@ -18,20 +12,8 @@ use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, Term};
 const APPLIED_ENTRIES_MAX: u64 = 5_000;
 const APPLIED_BYTES_MAX: usize = 32 << 20;
 
-const LENGTH_BYTES: usize = 8;
 /// Disks write whole sectors, so a write interrupted by a crash leaves sectors of zeros.
 const SECTOR_BYTES: usize = 512;
-
-/// An entry of etcd's log.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct EtcdEntry {
-    /// Term and index in etcd's Raft.
-    pub id: LogId,
-    /// Whether the entry changes the members instead of the store.
-    pub is_member_change: bool,
-    /// Protobuf. It may have been dropped, see [`EtcdLog::emptied`].
-    pub data: Bytes,
-}
 
 /// The log read so far. Its files must be read in order.
 #[derive(Debug, Default)]
@@ -42,7 +24,7 @@ pub struct EtcdLog {
     pub emptied: LogIndex,
     /// At least the size of the later entries up to `applied`.
     kept_bytes: usize,
-    checksum: Option<u32>,
+    records: EtcdRecords,
     /// `None` until the record with the ids is read.
     pub identity: Option<(ClusterId, MemberId)>,
     /// The newest term that the member has seen, and its vote in this term.
@@ -68,73 +50,31 @@ impl EtcdLog {
     /// [`FileDamage`]
     pub fn read(&mut self, file: &[u8], is_last: bool) -> Result<(), FileDamage> {
         let mut at = 0;
-        while let Some(length) =
-            file.get(at..at + LENGTH_BYTES).and_then(|length| length.try_into().ok()).map(u64::from_le_bytes)
-        {
-            if length == 0 {
-                break;
-            }
-            let [.., high] = length.to_le_bytes();
-            let padding = if high & 0x80 == 0 { 0 } else { usize::from(high & 7) };
-            let bytes = usize::try_from(length & ((1 << 56) - 1)).unwrap_or(usize::MAX);
-            let start = at + LENGTH_BYTES;
-            let record = start.checked_add(bytes).and_then(|end| file.get(start..end));
-            let taken = record
+        while let Some(EtcdFrame { content, end }) = file.get(at..).and_then(EtcdFrame::first) {
+            let rest = &file[at..];
+            let taken = rest
+                .get(content.clone())
                 .ok_or_else(|| String::from("a record exceeds the file"))
                 .and_then(|record| self.take(record));
             if let Err(what) = taken {
-                let end = start.saturating_add(bytes).min(file.len());
-                if is_last && has_empty_sector(file, start, end) {
+                if is_last && has_empty_sector(file, at + content.start, at + content.end.min(rest.len())) {
                     self.torn = Some(format!("an incomplete write at offset {at}: {what}"));
                     break;
                 }
                 return Err(FileDamage { offset: at as u64, what });
             }
-            at = start + bytes + padding;
+            at += end;
         }
         Ok(())
     }
 
     fn take(&mut self, record: &[u8]) -> Result<(), String> {
-        let (mut kind, mut checksum, mut data) = (0, 0, &[][..]);
-        for (field, value) in fields(record).ok_or("malformed record")? {
-            match field {
-                1 => kind = value.number().unwrap_or(0),
-                2 => {
-                    checksum = u32::try_from(value.number().unwrap_or(0)).map_err(|_| "malformed checksum")?
-                }
-                3 => data = value.bytes().unwrap_or_default(),
-                _ => {}
-            }
-        }
-        if kind == 4 {
-            if self.checksum.is_some_and(|running| running != checksum) {
-                return Err("the file does not continue the previous one".into());
-            }
-            self.checksum = Some(checksum);
-            return Ok(());
-        }
-        let running = crc32c::crc32c_append(self.checksum.ok_or("the file begins without a checksum")?, data);
-        if running != checksum {
-            return Err("checksum mismatch".into());
-        }
-        self.checksum = Some(running);
-        match kind {
-            1 => {
-                let [member, cluster] = first_numbers(data).ok_or("malformed ids of the member")?;
-                self.identity = Some((ClusterId(cluster), MemberId(member)));
-            }
-            2 => self.add(entry(data).ok_or("malformed entry")?)?,
-            // The commit index in this record is ignored, because it can be older than acknowledged entries.
-            3 => {
-                let [term, vote] = first_numbers(data).ok_or("malformed vote")?;
-                (self.term, self.vote) = (Term(term), (vote != 0).then_some(MemberId(vote)));
-            }
-            5 => {
-                let [index, term] = first_numbers(data).ok_or("malformed record of a snapshot")?;
-                self.discard_conflict(LogId { term: Term(term), index: LogIndex(index) });
-            }
-            _ => {}
+        match self.records.decode(record)? {
+            EtcdRecord::Identity(cluster, member) => self.identity = Some((cluster, member)),
+            EtcdRecord::Entry(entry) => self.add(entry)?,
+            EtcdRecord::HardState { term, vote, .. } => (self.term, self.vote) = (term, vote),
+            EtcdRecord::Snapshot(last) => self.discard_conflict(last),
+            EtcdRecord::Other => {}
         }
         Ok(())
     }
@@ -188,17 +128,6 @@ fn is_for_v2_store(request: &[u8]) -> bool {
     fields(request).is_some_and(|fields| fields.iter().any(|(field, _)| matches!(field, 2 | 1301)))
 }
 
-/// The fields 1 and 2 of a message.
-fn first_numbers(message: &[u8]) -> Option<[u64; 2]> {
-    let mut numbers = [0; 2];
-    for (field, value) in fields(message)? {
-        if let 1 | 2 = field {
-            numbers[usize::from(field == 2)] = value.number()?.cast_unsigned();
-        }
-    }
-    Some(numbers)
-}
-
 fn has_empty_sector(file: &[u8], start: usize, end: usize) -> bool {
     let mut at = start;
     while at < end {
@@ -211,55 +140,14 @@ fn has_empty_sector(file: &[u8], start: usize, end: usize) -> bool {
     false
 }
 
-fn entry(data: &[u8]) -> Option<EtcdEntry> {
-    let mut entry = EtcdEntry { id: LogId::default(), is_member_change: false, data: Bytes::new() };
-    for (field, value) in fields(data)? {
-        match field {
-            1 => entry.is_member_change = value.number()? != 0,
-            2 => entry.id.term = Term(value.number()?.cast_unsigned()),
-            3 => entry.id.index = LogIndex(value.number()?.cast_unsigned()),
-            4 => entry.data = Bytes::copy_from_slice(value.bytes()?),
-            _ => {}
-        }
-    }
-    Some(entry)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{EtcdLogFile, EtcdSnapshot};
     use alloc::vec;
-    use quorate_core::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_number};
 
-    struct Writer(Vec<u8>, u32);
-
-    impl Writer {
-        fn new(checksum: u32) -> Self {
-            let mut writer = Self(Vec::new(), checksum);
-            writer.record(4, &[]);
-            writer
-        }
-
-        fn record(&mut self, kind: i64, data: &[u8]) {
-            self.1 = crc32c::crc32c_append(self.1, data);
-            let mut record = Vec::new();
-            put_number(number_tag(1), kind, &mut record);
-            put_number(number_tag(2), i64::from(self.1), &mut record);
-            put_bytes(bytes_tag(3), data, &mut record);
-            let padding = (8 - record.len() % 8) % 8;
-            let flags = if padding == 0 { 0 } else { (0x80 | padding as u64) << 56 };
-            self.0.extend((record.len() as u64 | flags).to_le_bytes());
-            self.0.extend(record);
-            self.0.resize(self.0.len() + padding, 0);
-        }
-
-        fn entry(&mut self, term: i64, index: i64, data: &[u8]) {
-            let mut entry = Vec::new();
-            put_number(number_tag(2), term, &mut entry);
-            put_number(number_tag(3), index, &mut entry);
-            put_bytes(bytes_tag(4), data, &mut entry);
-            self.record(2, &entry);
-        }
+    const fn id(term: u64, index: u64) -> LogId {
+        LogId { term: Term(term), index: LogIndex(index) }
     }
 
     fn read(files: &[&[u8]], applied: u64) -> Result<EtcdLog, FileDamage> {
@@ -276,25 +164,25 @@ mod tests {
 
     #[test]
     fn later_entries_replace_earlier_ones_across_files() {
-        let mut first = Writer::new(0);
-        first.record(1, &[8, 5, 16, 7]);
-        (1..=5).for_each(|index| first.entry(1, index, b"old"));
-        let mut second = Writer::new(first.1);
-        second.entry(2, 4, b"new");
-        second.0.resize(4_096, 0);
-        let log = read(&[&first.0, &second.0], 2).unwrap();
+        let mut first = EtcdLogFile::new(0);
+        first.identity(ClusterId(7), MemberId(5));
+        (1..=5).for_each(|index| first.entry(id(1, index), b"old"));
+        let mut second = EtcdLogFile::new(first.checksum);
+        second.entry(id(2, 4), b"new");
+        second.bytes.resize(4_096, 0);
+        let log = read(&[&first.bytes, &second.bytes], 2).unwrap();
         assert_eq!(log.identity, Some((ClusterId(7), MemberId(5))));
         assert_eq!(ids(&log), [(1, 1), (1, 2), (1, 3), (2, 4)]);
-        assert!(read(&[&second.0], 2).unwrap_err().what.contains("entry 3 is missing"));
-        assert!(read(&[&second.0, &first.0], 3).unwrap_err().what.contains("does not continue"));
+        assert!(read(&[&second.bytes], 2).unwrap_err().what.contains("entry 3 is missing"));
+        assert!(read(&[&second.bytes, &first.bytes], 3).unwrap_err().what.contains("does not continue"));
     }
 
     #[test]
     fn only_the_last_applied_entries_keep_their_data() {
         for (applied, bytes) in [(APPLIED_ENTRIES_MAX + 2, 1), (6, APPLIED_BYTES_MAX / 4)] {
-            let mut file = Writer::new(0);
-            (1..=applied + 1).for_each(|index| file.entry(1, index.cast_signed(), &vec![b'o'; bytes]));
-            let log = read(&[&file.0], applied).unwrap();
+            let mut file = EtcdLogFile::new(0);
+            (1..=applied + 1).for_each(|index| file.entry(id(1, index), &vec![b'o'; bytes]));
+            let log = read(&[&file.bytes], applied).unwrap();
             assert_eq!(log.emptied, LogIndex(2));
             assert!(log.entries.iter().all(|entry| entry.data.is_empty() == (entry.id.index <= log.emptied)));
         }
@@ -302,21 +190,21 @@ mod tests {
 
     #[test]
     fn a_snapshot_discards_conflicting_entries_but_not_the_vote() {
-        let mut writer = Writer::new(0);
-        (1..=5).for_each(|index| writer.entry(1, index, b"never committed"));
-        writer.record(3, &[8, 3, 16, 9, 24, 4]);
-        writer.record(5, &[8, 4, 16, 2]);
-        let log = read(&[&writer.0], 4).unwrap();
+        let mut writer = EtcdLogFile::new(0);
+        (1..=5).for_each(|index| writer.entry(id(1, index), b"never committed"));
+        writer.hard_state(Term(3), Some(MemberId(9)), LogIndex(4));
+        writer.snapshot(&EtcdSnapshot { last: id(2, 4), ..EtcdSnapshot::default() });
+        let log = read(&[&writer.bytes], 4).unwrap();
         assert_eq!((ids(&log), log.term, log.vote), (vec![], Term(3), Some(MemberId(9))));
     }
 
     #[test]
     fn only_an_interrupted_write_ends_the_log_without_error() {
-        let mut writer = Writer::new(0);
-        writer.entry(1, 1, b"whole");
-        let start = writer.0.len();
-        writer.entry(1, 2, &[7; 2_000]);
-        let whole = writer.0.clone();
+        let mut writer = EtcdLogFile::new(0);
+        writer.entry(id(1, 1), b"whole");
+        let start = writer.bytes.len();
+        writer.entry(id(1, 2), &[7; 2_000]);
+        let whole = writer.bytes.clone();
         for cut in (start / SECTOR_BYTES + 1) * SECTOR_BYTES..whole.len() - SECTOR_BYTES {
             let mut torn = whole.clone();
             torn[cut..].fill(0);

@@ -1,4 +1,4 @@
-//! Reads what etcd keeps about its members outside of its database: a file `member/snap/*.snap`, and the
+//! What etcd keeps about its members outside of its database: a file `member/snap/*.snap`, and the
 //! changes of the members in its log.
 //!
 //! ```text
@@ -7,7 +7,7 @@
 //! ```
 
 use alloc::{collections::BTreeSet, vec::Vec};
-use quorate_core::storage::protobuf::{Field, fields};
+use quorate_core::storage::protobuf::{Field, bytes_tag, fields, number_tag, put_message, put_varint};
 use quorate_core::types::{LogId, LogIndex, MemberId, Term};
 
 /// etcd's voters, learners and v2 store after the entry `last`.
@@ -43,6 +43,40 @@ impl EtcdSnapshot {
             v2_store: first(snapshot, 1).and_then(Field::bytes).unwrap_or_default().to_vec(),
         })
     }
+
+    /// Whether the v2 store is known. It is empty before the first entry.
+    #[must_use]
+    pub const fn has_v2_store(&self) -> bool {
+        !self.v2_store.is_empty() || self.last.index.0 == 0
+    }
+
+    /// The content of the file.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let (mut metadata, mut snapshot) = (Vec::new(), Vec::new());
+        put_message(bytes_tag(1), &self.members(), &mut metadata);
+        metadata.extend(numbers([(2, self.last.index.0), (3, self.last.term.0)]));
+        put_message(bytes_tag(1), &self.v2_store, &mut snapshot);
+        put_message(bytes_tag(2), &metadata, &mut snapshot);
+        let mut file = numbers([(1, crc32c::crc32c(&snapshot).into())]);
+        put_message(bytes_tag(2), &snapshot, &mut file);
+        file
+    }
+
+    /// etcd's `ConfState`.
+    pub(super) fn members(&self) -> Vec<u8> {
+        numbers(self.voters.iter().map(|id| (1, id.0)).chain(self.learners.iter().map(|id| (2, id.0))))
+    }
+}
+
+/// Encodes fields with their numbers. etcd writes a zero, too.
+pub(super) fn numbers(fields: impl IntoIterator<Item = (u8, u64)>) -> Vec<u8> {
+    let mut message = Vec::new();
+    for (field, number) in fields {
+        message.push(number_tag(field));
+        put_varint(number, &mut message);
+    }
+    message
 }
 
 fn first(message: &[u8], wanted: u64) -> Option<Field<'_>> {

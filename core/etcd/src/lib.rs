@@ -21,7 +21,9 @@
 extern crate alloc;
 
 mod buckets;
+mod difference;
 mod etcd_log;
+mod etcd_record;
 mod etcd_snapshot;
 mod etcd_state;
 mod hash;
@@ -34,7 +36,9 @@ mod summary;
 mod tree;
 mod walk;
 
-pub use etcd_log::{EtcdEntry, EtcdLog};
+pub use difference::{Difference, Part};
+pub use etcd_log::EtcdLog;
+pub use etcd_record::{EtcdEntry, EtcdFrame, EtcdLogFile, EtcdRecord, EtcdRecords};
 pub use etcd_snapshot::{EtcdSnapshot, MemberChange, MemberChangeKind};
 pub use etcd_state::{EtcdState, users_and_alarms};
 pub use hash::{hash_of_empty_etcd, hash_of_etcd};

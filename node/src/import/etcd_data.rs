@@ -3,24 +3,43 @@
 //!
 //! `conversion` reads the files, with the help of `entry`, `members`, `permissions` and `v2_store`. [`Places`]
 //! knows where the files are, and moves them. `neighbours` asks the other members first.
+//!
+//! A [`Shadow`] does most of this work while etcd still runs: its `follower` passes the entries from `tail` to a
+//! `replica`. `way_back` writes the files of etcd again.
 
 mod conversion;
 mod entry;
+mod follower;
 mod members;
 mod neighbours;
 mod permissions;
 mod places;
+mod replica;
+mod shadow;
+mod tail;
 mod v2_store;
+mod way_back;
 
 pub use conversion::{Converted, Flags, convert};
 pub use members::MemberReport;
 pub use places::{Found, Places};
+pub use replica::settings_without_member;
+pub use shadow::{Moment, Record, Run, Shadow};
+pub use tail::Gap;
+pub use way_back::{WayBack, WentBack};
 
-use super::Import;
-use crate::{startup::unusable_files, storage::data_dir};
+use super::{IMPORTED_STATE, Import, write_log};
+use crate::{
+    startup::unusable_files,
+    storage::{
+        data_dir::{self, DataDir},
+        state::StateStore,
+    },
+};
 use anyhow::{Context as _, Result, bail};
 use nix::fcntl::FlockArg;
 use quorate_config::Config;
+use quorate_core::types::{LogId, StateNumber};
 
 /// Imports the data of etcd, if the directory has such data.
 ///
@@ -51,17 +70,26 @@ pub(crate) fn take_over(config: &Config) -> Result<()> {
 }
 
 fn import(config: &Config, places: &Places) -> Result<()> {
-    let Converted { database, state, destination, log, members, notes, .. } =
-        convert(places, Flags::of(config))?;
-    if let Some(own) = members.iter().find(|member| member.id == log.identity.member.to_string()) {
-        neighbours::check(config, own, &members).context("nothing was changed")?;
+    let converted = convert(places, Flags::of(config))?;
+    let identity = converted.log.identity.clone();
+    if let Some(own) = converted.members.iter().find(|member| member.id == identity.member.to_string()) {
+        neighbours::check(config, own, &converted.members).context("nothing was changed")?;
     }
     let directory = places.unfinished().create(config.encryption_key_file.as_deref())?;
-    let (identity, replayed) =
-        (log.identity.clone(), log.entries.iter().filter(|entry| entry.id > destination.applied).count());
-    let mut import = Import::begin(&directory, &state, &destination, database.newest_revision()?)?;
-    import.take_all(&database, &|_| {})?;
-    let imported = import.finish(log, &state, &destination)?;
+    let taken = take_shadow(config, places, &converted, &directory);
+    let Converted { database, state, destination, log, members, notes, .. } = converted;
+    let applied = taken.unwrap_or(destination.applied);
+    let replayed = log.entries.iter().filter(|entry| entry.id > applied).count();
+    let imported = if taken.is_some() {
+        // A member that finds no log reads the oldest state.
+        StateStore::delete(&directory.states().path(StateNumber(0)))?;
+        write_log(&directory, log, &destination)?;
+        None
+    } else {
+        let mut import = Import::begin(&directory, &state, &destination, database.newest_revision()?)?;
+        import.take_all(&database, &|_| {})?;
+        Some(import.finish(log, &state, &destination)?)
+    };
     for note in notes {
         tracing::warn!(target: "quorate", "{note}");
     }
@@ -73,8 +101,33 @@ fn import(config: &Config, places: &Places) -> Result<()> {
     }
     tracing::info!(
         target: "quorate", member_id = %identity.member, cluster_id = %identity.cluster,
-        revision = imported.revision.0, changes = imported.changes, applied = destination.applied.index.0,
-        replayed, orphans = imported.orphans, "read the data of etcd"
+        revision = imported.map(|keys| keys.revision.0), changes = imported.map(|keys| keys.changes),
+        applied = applied.index.0, replayed, orphans = imported.map(|keys| keys.orphans), "read the data of etcd"
     );
     Ok(())
+}
+
+/// Moves the state of a shadow into `directory`, if there is one without a doubt. Returns its last entry.
+fn take_shadow(
+    config: &Config,
+    places: &Places,
+    converted: &Converted,
+    directory: &DataDir,
+) -> Option<LogId> {
+    let target = directory.states().path(IMPORTED_STATE);
+    Shadow::directories_for(&config.data_dir).iter().filter(|path| Shadow::is_in(path)).find_map(|path| {
+        let taken = match directory.data_key() {
+            Some(_) => Err(anyhow::anyhow!("it is not encrypted")),
+            None => Shadow::hand_over(path, (places, Flags::of(config)), converted, &target),
+        };
+        let shadow_dir = path.display();
+        match &taken {
+            Ok(_) => tracing::info!(target: "quorate", %shadow_dir, "took over the state of the shadow"),
+            Err(reason) => tracing::warn!(
+                target: "quorate", %shadow_dir, reason = format!("{reason:#}"),
+                "cannot use the state of the shadow; importing the whole database of etcd"
+            ),
+        }
+        taken.ok()
+    })
 }

@@ -423,7 +423,7 @@ pub struct Stored {
 }
 
 fn open_state(directory: &DataDir, path: &Path, memory: MemoryBudget) -> Result<Stored, ReadFailed> {
-    let open = if directory.is_shadow() { StateStore::open_copy } else { StateStore::open };
+    let open = if directory.is_copy() { StateStore::open_copy } else { StateStore::open };
     let store = open(path, memory, directory.data_key())?;
     let applied = stored_applied(&store.reader())?;
     Ok(Stored { store, applied })

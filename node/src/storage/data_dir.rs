@@ -1,6 +1,6 @@
 //! The data directory of a member: its layout, its lock, and checks that it belongs to Quorate.
 
-mod shadow;
+mod copy;
 mod states;
 
 pub use states::{DELETED_EXTENSION, StateDirectories, is_being_deleted};
@@ -45,7 +45,7 @@ pub struct DataDir {
     /// The locks of the data directory and of the log, see [`lock_to_read`] and [`lock_wal`].
     _locks: [Option<Flock<fs::File>>; 2],
     /// The directory is only read, through links and copies in a temporary one.
-    shadow: Option<TempDir>,
+    copy: Option<TempDir>,
 }
 
 impl DataDir {
@@ -67,7 +67,7 @@ impl DataDir {
         let wal_lock = lock_wal(&wal, FlockArg::LockExclusiveNonblock)?;
         restrict_permissions(&wal);
         let opened =
-            Self { root: root.into(), wal, data_key: None, _locks: [Some(lock), wal_lock], shadow: None };
+            Self { root: root.into(), wal, data_key: None, _locks: [Some(lock), wal_lock], copy: None };
         let states = opened.states();
         if states.numbers().map_err(failed("read", root))?.is_empty() {
             make(&states.path(StateNumber(0)))?;
@@ -81,7 +81,7 @@ impl DataDir {
     ///
     /// # Errors
     /// As [`Self::open`], a missing directory, a data key that cannot be read, or no space for the copies.
-    pub fn open_shadow(root: &Path, wal: Option<&Path>, encryption_key_file: Option<&Path>) -> Result<Self> {
+    pub fn open_copy(root: &Path, wal: Option<&Path>, encryption_key_file: Option<&Path>) -> Result<Self> {
         let stated = fs::metadata(root).map_err(failed("read", root))?;
         if !stated.is_dir() {
             return Err(StorageError::NotADirectory(root.into()));
@@ -90,29 +90,29 @@ impl DataDir {
         let wal = wal.map_or_else(|| root.join("member/wal"), Path::to_path_buf);
         let wal_lock = lock_wal(&wal, FlockArg::LockSharedNonblock)?;
         let data_key = encryption::read_data_key(&root.join(KEY), encryption_key_file)?;
-        let shadow = tempfile::Builder::new().prefix("quorate-check-").tempdir();
-        let shadow = shadow.map_err(StorageError::TemporaryDirectory)?;
-        let member = shadow.path().join("member");
+        let copy = tempfile::Builder::new().prefix("quorate-check-").tempdir();
+        let copy = copy.map_err(StorageError::TemporaryDirectory)?;
+        let member = copy.path().join("member");
         let first = root.join(STATE);
         let copied = fs::create_dir(&member).and_then(|()| {
             let states = StateDirectories::beside(first, None);
             let numbers = if states.parent().is_dir() { states.numbers()? } else { BTreeSet::new() };
-            let own = StateDirectories::beside(shadow.path().join(STATE), None);
+            let own = StateDirectories::beside(copy.path().join(STATE), None);
             numbers
                 .into_iter()
-                .try_for_each(|number| shadow::link_files(&states.path(number), &own.path(number)))
+                .try_for_each(|number| copy::link_files(&states.path(number), &own.path(number)))
         });
-        copied.map_err(|error| StorageError::Journals(root.into(), shadow.path().into(), error))?;
-        Ok(Self { root: shadow.path().into(), wal, data_key, _locks: [lock, wal_lock], shadow: Some(shadow) })
+        copied.map_err(|error| StorageError::Journals(root.into(), copy.path().into(), error))?;
+        Ok(Self { root: copy.path().into(), wal, data_key, _locks: [lock, wal_lock], copy: Some(copy) })
     }
 
-    /// Whether the directory must not be changed, see [`Self::open_shadow`].
+    /// Whether the directory must not be changed, see [`Self::open_copy`].
     #[must_use]
-    pub const fn is_shadow(&self) -> bool {
-        self.shadow.is_some()
+    pub const fn is_copy(&self) -> bool {
+        self.copy.is_some()
     }
 
-    /// `--data-dir`, or the temporary directory of [`Self::open_shadow`].
+    /// `--data-dir`, or the temporary directory of [`Self::open_copy`].
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
@@ -482,7 +482,7 @@ mod tests {
         for (own, named) in [(Some(&*wal), &wal), (None, &first.join("member/wal"))] {
             let running = DataDir::open(&first, own).unwrap();
             let opened = DataDir::open(&second, Some(named)).unwrap_err().to_string();
-            let checked = DataDir::open_shadow(&second, Some(named), None).unwrap_err().to_string();
+            let checked = DataDir::open_copy(&second, Some(named), None).unwrap_err().to_string();
             for error in [opened, checked] {
                 assert!(
                     error.contains("in use by another process") && error.contains("--wal-dir"),

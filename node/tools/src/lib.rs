@@ -25,6 +25,7 @@ pub mod output;
 mod password;
 mod recipes;
 mod recover;
+mod shadow;
 mod snapshot;
 mod status;
 mod top;
@@ -77,7 +78,9 @@ enum ClientCommand {
     /// Save, inspect and restore snapshots of a member
     #[command(subcommand)]
     Snapshot(snapshot::Request),
-    /// Check whether Quorate can start in the place of the etcd on this machine
+    /// Try Quorate beside a running etcd: apply its commands, and compare the results
+    Shadow(shadow::Options),
+    /// Check whether Quorate can start in the place of etcd, or go back to etcd
     Migrate(migrate::Options),
     /// Back up a cluster continuously, so that any moment can be restored
     Backup(backup::Options),
@@ -189,6 +192,7 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
         ClientCommand::Backup(options) => Box::pin(backup::run(&connection.client().await?, options)).await,
         ClientCommand::Snapshot(request) => Box::pin(snapshot::run(&connection, request)).await,
         ClientCommand::Status(options) => Box::pin(status::run(&connection, options)).await,
+        ClientCommand::Shadow(options) => Box::pin(shadow::run(&connection.client().await?, &options)).await,
         ClientCommand::Migrate(options) => Box::pin(migrate::run(&connection, options)).await,
         ClientCommand::Recover(options) => recover::run(&connection, options).await,
         ClientCommand::Check(options) => check::run(&options),

@@ -1,15 +1,20 @@
 //! `quorate migrate --check`: finds the etcd of this machine, and prints what would go wrong if
-//! Quorate started in its place. [`rehearsal`] has the checks.
+//! Quorate started in its place. [`rehearsal`] has the checks. `quorate migrate --back` returns to etcd.
 
 mod rehearsal;
 
 use crate::{
     client::Connection,
     output::{Outcome, print_line},
+    snapshot::save::RELEASES,
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use quorate_config::Config;
+use quorate_node::{
+    import::etcd_data::{WayBack, WentBack},
+    storage::keep_files_private,
+};
 use rehearsal::Findings;
 use std::{
     env,
@@ -26,14 +31,29 @@ use std::{
 #[derive(Args, Debug)]
 pub struct Options {
     /// Change nothing, and list the problems of a start of Quorate with the flags and data of the etcd on this machine
-    #[arg(long, required = true)]
+    #[arg(long, required_unless_present = "back")]
     check: bool,
+    /// Turn the data directory of this stopped member of Quorate into one of etcd, with all writes and the same IDs
+    #[arg(long, value_name = "DATA-DIR", conflicts_with_all = ["check", "pid", "client_certs", "member_flags"])]
+    back: Option<PathBuf>,
+    /// With --back: the release of etcd (default: the one whose data the member has imported)
+    #[arg(long, value_name = "RELEASE", value_parser = RELEASES, conflicts_with = "check")]
+    etcd_version: Option<String>,
     /// The process of etcd, if several run on this machine
     #[arg(long, conflicts_with = "member_flags")]
     pid: Option<u32>,
     /// Certificates of etcd's clients, in PEM, comma separated. Their keys are not needed
     #[arg(long, value_name = "FILES", value_delimiter = ',')]
     client_certs: Vec<PathBuf>,
+    /// With --back: the directory of the write-ahead log, if the member ran with --wal-dir
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "check")]
+    wal_dir: Option<PathBuf>,
+    /// With --back: the file with the master keys, if the member ran with --encryption-key-file
+    #[arg(long, value_name = "FILE", conflicts_with = "check")]
+    encryption_key_file: Option<PathBuf>,
+    /// With --back: accept that etcd lacks the v2 keys and v2 users
+    #[arg(long, conflicts_with = "check")]
+    without_v2: bool,
     /// The flags that Quorate will get (default: the flags and variables of the running etcd)
     #[arg(last = true, value_name = "FLAGS")]
     member_flags: Vec<OsString>,
@@ -42,6 +62,9 @@ pub struct Options {
 type Environment = Vec<(OsString, OsString)>;
 
 pub async fn run(connection: &Connection, flags: Options) -> Outcome {
+    if let Some(root) = &flags.back {
+        return go_back(root, &flags);
+    }
     // These files may be outside of etcd's container.
     let own = Some(&connection.cert).filter(|cert| !cert.is_empty()).map(PathBuf::from);
     let clients = flags
@@ -80,6 +103,28 @@ pub async fn run(connection: &Connection, flags: Options) -> Outcome {
     notes.iter().try_for_each(|note| print_line(format_args!("note: {note}")))?;
     ensure!(problems.is_empty(), "do not stop etcd yet: solve each problem, and check again");
     print_line("no problem was found. Check the other members, too, each on its machine")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn go_back(root: &Path, flags: &Options) -> Outcome {
+    keep_files_private();
+    let way = WayBack {
+        root,
+        wal: flags.wal_dir.as_deref(),
+        encryption_key_file: flags.encryption_key_file.as_deref(),
+        release: flags.etcd_version.as_deref(),
+        drops_v2: flags.without_v2,
+    };
+    match way.go()? {
+        Some(WentBack { identity, term, revision, cluster_version }) => print_line(format_args!(
+            "{} now has the data of etcd {cluster_version}: member {} of cluster {}, term {term}, revision {revision}",
+            root.display(),
+            identity.member,
+            identity.cluster
+        ))?,
+        None => print_line(format_args!("completed the interrupted return to etcd in {}", root.display()))?,
+    }
+    print_line("run this command for the other members, too, and then start etcd with its earlier flags")?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,12 +1,16 @@
-//! One switch in place: a cluster of etcd grows by learners, is stopped, and continues as Quorate.
+//! One switch in place: a cluster of etcd grows by learners, is stopped, continues as Quorate, and goes back. Two
+//! members have a shadow, and the first imports its database.
 
 use harness::{
     authority::Authority,
+    content,
     message::OPEN,
     prelude::*,
     secured::{show_to_peers, use_https_for_peers},
+    shadow,
     users::{self, FAST_LOGINS},
 };
+use quorate_web::proto::etcdserverpb::Member as Listed;
 use std::sync::{Arc, Mutex};
 
 /// Acknowledged writes between two steps.
@@ -37,26 +41,40 @@ pub async fn switch(release: &str, security: Security, stop: Stop) -> Result<()>
     let authority = Authority::new()?;
     let mut cluster = grown_by_learners(release, &authority, security).await?;
     let clients = clients(&cluster, &authority, security)?;
+    let mut shadows = Vec::new();
+    for (member, client) in cluster.members.iter().zip(&clients).skip(1) {
+        let mut flags = Vec::new();
+        if security != Security::Plain {
+            flags = authority.issue("root")?.flags("cert", "key");
+            flags.extend([
+                format!("--cacert={}", authority.ca()),
+                format!("--endpoints=https://{}", client.address),
+            ]);
+        }
+        shadows.push(shadow::start(member, &flags).await?);
+    }
+    content::fill(&clients[0]).await?;
     if security == Security::Users {
         users::enable(&clients[0]).await?;
     }
+    let revision = clients[0].set("compared", "1").await?;
+    for shadow in &shadows {
+        shadow::wait_equal(shadow, revision).await?;
+    }
     let members = member_list(&clients[0]).await?;
-    let acknowledged = write_and_stop(&mut cluster, clients, stop).await?;
+    let mut acknowledged = write_and_stop(&mut cluster, clients, stop, "etcd").await?;
 
     for member in &mut cluster.members {
         member.binary = programs::quorate()?;
         member.check_data()?;
     }
     cluster.start_all().await?;
-    let clients = self::clients(&cluster, &authority, security)?;
-    clients[0].set("after", "1").await?;
-    let expected = clients[0].range(message::range(OPEN, OPEN)).await?.kvs;
-    let lost: Vec<_> = acknowledged.iter().filter(|key| expected.iter().all(|kv| kv.key != **key)).collect();
-    assert!(lost.is_empty(), "acknowledged writes are lost: {lost:?}");
-    for client in &clients {
-        assert_eq!(client.range(message::range(OPEN, OPEN)).await?.kvs, expected);
-        assert_eq!(member_list(client).await?, members);
+    for (shadow, member) in shadows.iter_mut().zip(&cluster.members[1..]) {
+        assert_contains(&shadow.wait_success().await?, &["Quorate starts in the place of etcd", "gaps: 0"]);
+        assert_contains(&member.log_text()?, &[shadow::TOOK_OVER]);
     }
+    let clients = self::clients(&cluster, &authority, security)?;
+    assert_all_have(&clients, &acknowledged, &members).await?;
     if security == Security::Users {
         users::add_role(&clients[0], "late", users::Access::Read, "a", "").await?;
         assert!(cluster.get("after").await.is_err(), "a client without a login reads");
@@ -74,6 +92,45 @@ pub async fn switch(release: &str, security: Security, stop: Stop) -> Result<()>
         let log = member.log_text()?;
         let signs_of_repair = ["CORRUPT", "other data", "differs from a quorum"];
         assert!(!signs_of_repair.iter().any(|sign| log.contains(sign)), "{log}");
+    }
+
+    let before = clients[0].status().await?;
+    let others = content::leases_and_users(&clients[0]).await?;
+    acknowledged.extend(write_and_stop(&mut cluster, clients, stop, "quorate").await?);
+    for member in &mut cluster.members {
+        go_back(member, &[])?;
+        member.binary = programs::etcd_release(release)?;
+    }
+    cluster.start_all().await?;
+    let clients = self::clients(&cluster, &authority, security)?;
+    assert_all_have(&clients, &acknowledged, &members).await?;
+    let (after, kept) = (clients[0].status().await?, content::leases_and_users(&clients[0]).await?);
+    assert!(
+        after.raft_term > before.raft_term,
+        "the term falls from {} to {}",
+        before.raft_term,
+        after.raft_term
+    );
+    assert_eq!(after.header.map(|header| header.cluster_id), before.header.map(|header| header.cluster_id));
+    assert_eq!(others.iter().find(|line| !kept.contains(line)), None);
+    assert_eq!(cluster.get("after").await.is_err(), security == Security::Users);
+    Ok(())
+}
+
+/// Runs `quorate migrate --back` for a stopped member.
+pub fn go_back(member: &Member, flags: &[&str]) -> Result<String> {
+    programs::run_quorate(&[&["migrate", "--back", &member.data_dir.display().to_string()], flags].concat())
+}
+
+/// All members accept a write, and then have the same keys and members.
+async fn assert_all_have(clients: &[Client], acknowledged: &[String], members: &[Listed]) -> Result<()> {
+    clients[0].set("after", "1").await?;
+    let expected = clients[0].range(message::range(OPEN, OPEN)).await?.kvs;
+    let lost: Vec<_> = acknowledged.iter().filter(|key| expected.iter().all(|kv| kv.key != **key)).collect();
+    assert!(lost.is_empty(), "acknowledged writes are lost: {lost:?}");
+    for client in clients {
+        assert_eq!(client.range(message::range(OPEN, OPEN)).await?.kvs, expected);
+        assert_eq!(member_list(client).await?, members);
     }
     Ok(())
 }
@@ -133,25 +190,32 @@ fn clients(cluster: &Cluster, authority: &Authority, security: Security) -> Resu
     cluster.members.iter().map(client).collect()
 }
 
-async fn member_list(client: &Client) -> Result<Vec<quorate_web::proto::etcdserverpb::Member>> {
+async fn member_list(client: &Client) -> Result<Vec<Listed>> {
     client.revision().await?;
     Ok(client.members().member_list(MemberListRequest::default()).await?.into_inner().members)
 }
 
 /// Returns the keys of all acknowledged writes. Each has a lease of its own.
-async fn write_and_stop(cluster: &mut Cluster, clients: Vec<Client>, stop: Stop) -> Result<Vec<String>> {
+async fn write_and_stop(
+    cluster: &mut Cluster,
+    clients: Vec<Client>,
+    stop: Stop,
+    server: &'static str,
+) -> Result<Vec<String>> {
     let acknowledged = Arc::new(Mutex::new(Vec::new()));
     let keys = Arc::clone(&acknowledged);
     let clients: Vec<_> = clients.iter().map(|client| client.reconnected().with_limit(WRITE_LIMIT)).collect();
     let load = Load::start(Pace::Clients(6, Duration::from_millis(10)), async move |writer, number| {
-        let (client, key) = (&clients[writer % clients.len()], number.to_string());
+        let (client, key) = (&clients[writer % clients.len()], format!("{server}-{number}"));
         let lease = client.grant(0, 3_600).await?.id;
         client.put(PutRequest { lease, ..message::put(&key, "") }).await?;
         keys.lock().expect("no panic").push(key);
         Ok(())
     });
     load.progress(WRITES).await?;
-    cluster.members.iter().try_for_each(|member| rehearse(member, &[]).map(drop))?;
+    if server == "etcd" {
+        cluster.members.iter().try_for_each(|member| rehearse(member, &[]).map(drop))?;
+    }
     if stop == Stop::Killed {
         cluster.kill_all()?;
     }

@@ -4,12 +4,12 @@ use super::{
     draw::{self, Request},
     wire::{JSON, index, raw, send, send_raw},
 };
-use harness::prelude::*;
+use harness::{prelude::*, shadow};
 
 /// The login `root:r`.
 const ROOT: (&str, &str) = ("Authorization", "Basic cm9vdDpy");
 
-/// The three members rebuild the tree from snapshots at different entries.
+/// The three members rebuild the tree from snapshots at different entries. One takes it from its shadow.
 #[tokio::test]
 async fn keys_and_users_of_the_v2_api_are_imported() -> Result<()> {
     let mut cluster = Cluster::prepare(Server::EtcdV2, 3, &["--enable-v2=true"])?;
@@ -17,6 +17,7 @@ async fn keys_and_users_of_the_v2_api_are_imported() -> Result<()> {
         member.set("--snapshot-count", count);
     }
     cluster.start_all().await?;
+    let shadow = shadow::start(&cluster.members[2], &[]).await?;
     send(&cluster, &Request::new("PUT", "/expired", &[("ttl", "1")]), 0)?;
     send(&cluster, &Request::new("PUT", "/expiring", &[("ttl", "3600")]), 0)?;
     for number in 0..sized(10, 200) {
@@ -52,6 +53,7 @@ async fn keys_and_users_of_the_v2_api_are_imported() -> Result<()> {
     assert!(expected[..3].iter().all(|response| response.starts_with("200")), "{expected:?}");
     assert_contains(&expected[0], &["/expiring"]);
     assert!(expected[3].starts_with("401"), "{expected:?}");
+    shadow::wait_equal(&shadow, cluster.set("v3", "1").await?).await?;
     cluster.kill_all()?;
     for member in &mut cluster.members {
         member.binary = programs::quorate()?;
@@ -60,5 +62,6 @@ async fn keys_and_users_of_the_v2_api_are_imported() -> Result<()> {
     for member in &cluster.members {
         assert_eq!(read(&member.client)?, expected, "{}", member.name);
     }
+    assert_contains(&cluster.members[2].log_text()?, &[shadow::TOOK_OVER]);
     Ok(())
 }

@@ -35,6 +35,7 @@ use quorate_core::{
     wal::{BOOTSTRAP_TERM, Identity},
 };
 use quorate_etcd::{Database, Destination, EtcdEntry, EtcdLog, EtcdSnapshot, EtcdState, MemberChange};
+use serde::{Deserialize, Serialize};
 use std::{fs, path::Path};
 
 /// The remedy if etcd's files cannot be imported as they are.
@@ -42,7 +43,7 @@ const STOP_CLEANLY: &str = "nothing was changed. Start etcd once more on this di
      healthy, stop it with SIGTERM, then start this member again";
 
 /// The flags of etcd on which the effect of an entry depends.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Flags {
     lease_ttl_min_s: i64,
     learners_max: usize,
@@ -110,30 +111,16 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted> {
     // The term must be above that of new members. Otherwise, the other members would conclude that this
     // member has lost its data.
     let term = if rest.is_empty() { term.max(BOOTSTRAP_TERM.next()) } else { term };
-    let destination = Destination {
-        applied: LogId { term, index: applied },
-        configuration: replay.members.configuration(),
-        attributes: replay.members.attributes(),
-        removed: replay.members.removed.clone(),
-        forks: Vec::new(),
-        bump_revision: 0,
-        mark_compacted: false,
-    };
-    if let Some(store) = &replay.v2 {
-        let nodes = store.nodes()?;
-        // A tree in the database is from a snapshot of Quorate. It stays if etcd has only restored it.
-        let has_run = log.term > BOOTSTRAP_TERM;
-        if !state.v2_rows.is_empty() && !has_run {
-            replay.v2 = None;
-        } else {
-            notes.extend((!nodes.is_empty()).then(|| {
-                format!(
-                    "the v2 store has {} keys, directories, users and roles, which are imported too",
-                    nodes.len()
-                )
-            }));
-            state.replace_v2_tree(store.index(), &nodes);
-        }
+    let destination = replay.destination(LogId { term, index: applied });
+    // A tree in the database is from a snapshot of Quorate. It stays if etcd has only restored it.
+    if !state.v2_rows.is_empty() && log.term <= BOOTSTRAP_TERM {
+        replay.v2 = None;
+    }
+    let nodes = replay.write_v2_tree(&mut state)?;
+    if nodes > 0 {
+        notes.push(format!(
+            "the v2 store has {nodes} keys, directories, users and roles, which are imported too"
+        ));
     }
     if replay.v2.is_none() && !state.v2_rows.is_empty() {
         notes.push(
@@ -182,7 +169,11 @@ fn count_earlier(past: &[EtcdEntry], emptied: LogIndex, has_v2_store: bool) -> u
 
 /// The newest intact file `*.snap` that the database has reached; the state before the first entry if there
 /// is none.
-fn newest_snapshot(directory: &Path, applied: LogIndex, notes: &mut Vec<String>) -> Result<EtcdSnapshot> {
+pub(super) fn newest_snapshot(
+    directory: &Path,
+    applied: LogIndex,
+    notes: &mut Vec<String>,
+) -> Result<EtcdSnapshot> {
     // etcd names such a file after the last entry that it holds.
     let is_ahead = |name: &str| name.strip_suffix(".snap.db").is_some_and(|index| index_in(index) > applied);
     if let Some(received) = list(directory, is_ahead)?.first() {
@@ -206,6 +197,11 @@ fn index_in(name: &str) -> LogIndex {
     LogIndex(name.rsplit('-').next().and_then(|index| u64::from_str_radix(index, 16).ok()).unwrap_or(0))
 }
 
+/// The index in the name of a log file. All later entries are in this file or in later ones.
+pub(super) fn first_index(path: &Path) -> LogIndex {
+    index_in(path.file_stem().and_then(|name| name.to_str()).unwrap_or_default())
+}
+
 fn read(path: &Path) -> Result<Vec<u8>> {
     fs::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
@@ -213,8 +209,6 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 /// Reads the log from the last file that may hold the entry that follows `after`.
 fn read_log(directory: &Path, after: LogIndex, applied: LogIndex) -> Result<EtcdLog> {
     let files = data_dir::logs_of_etcd(directory);
-    let first_index =
-        |path: &Path| index_in(path.file_stem().and_then(|name| name.to_str()).unwrap_or_default());
     let start = files.iter().rposition(|file| first_index(file) <= after.next()).unwrap_or(0);
     let mut log = EtcdLog::new(applied);
     for (place, path) in files.iter().enumerate().skip(start) {
@@ -225,7 +219,8 @@ fn read_log(directory: &Path, after: LogIndex, applied: LogIndex) -> Result<Etcd
 }
 
 /// The part of etcd's state on which the conversion of the next entry depends.
-struct Replay {
+#[derive(Debug)]
+pub(super) struct Replay {
     flags: Flags,
     members: Members,
     /// `None` for etcd 3.6 and later.
@@ -246,19 +241,12 @@ impl Replay {
         notes: &mut Vec<String>,
     ) -> Result<Self> {
         let listed = Members::of_database(state)?;
-        let has_store = !snapshot.v2_store.is_empty() || snapshot.last.index == LogIndex(0);
-        if !(state.has_members_in_v2_store() && has_store) {
+        if !(state.has_members_in_v2_store() && snapshot.has_v2_store()) {
             if is_whole {
                 let changes = past.iter().filter(|entry| entry.is_member_change).map(member_change);
                 listed.compare_with_raft(snapshot, &changes.collect::<Result<Vec<_>, _>>()?)?;
             }
-            return Ok(Self {
-                flags,
-                members: listed,
-                v2: None,
-                auth: state.auth(),
-                doubts: Doubts::default(),
-            });
+            return Ok(Self::without_store(listed, flags).with_auth(state.auth()));
         }
         ensure!(
             is_whole,
@@ -268,18 +256,7 @@ impl Replay {
             snapshot.last.index,
             state.applied.index
         );
-        let store = V2Store::parse(&snapshot.v2_store)?;
-        let mut replay = Self {
-            flags,
-            members: store.members()?,
-            v2: Some(store),
-            auth: Auth::default(),
-            doubts: Doubts::default(),
-        };
-        // `member update` makes a learner a voter in the store, but not in Raft.
-        for (id, member) in &mut replay.members.current {
-            member.is_learner |= snapshot.learners.contains(id);
-        }
+        let mut replay = Self::of_store(snapshot, flags)?;
         replay.members.compare_with_raft(snapshot, &[])?;
         past.iter().try_for_each(|entry| replay.convert(entry).map(drop))?;
         if replay.members.configuration() != listed.configuration() && !listed.current.is_empty() {
@@ -289,12 +266,65 @@ impl Replay {
                     .into(),
             );
         }
-        Ok(Self { auth: state.auth(), doubts: Doubts::default(), ..replay })
+        Ok(replay.with_auth(state.auth()))
+    }
+
+    /// For etcd 3.6 and later.
+    pub fn without_store(members: Members, flags: Flags) -> Self {
+        Self { flags, members, v2: None, auth: Auth::default(), doubts: Doubts::default() }
+    }
+
+    /// The state in a file `*.snap` of etcd 3.4 or 3.5.
+    pub fn of_store(snapshot: &EtcdSnapshot, flags: Flags) -> Result<Self> {
+        let store = V2Store::parse(&snapshot.v2_store)?;
+        let mut members = store.members()?;
+        // `member update` makes a learner a voter in the store, but not in Raft.
+        for (id, member) in &mut members.current {
+            member.is_learner |= snapshot.learners.contains(id);
+        }
+        Ok(Self { v2: Some(store), ..Self::without_store(members, flags) })
+    }
+
+    /// Sets the users, when the replay has reached the database.
+    pub fn with_auth(self, auth: Auth) -> Self {
+        Self { auth, doubts: Doubts::default(), ..self }
+    }
+
+    /// The cluster after the last entry so far, which is `applied`.
+    pub fn destination(&self, applied: LogId) -> Destination {
+        Destination {
+            applied,
+            configuration: self.members.configuration(),
+            attributes: self.members.attributes(),
+            removed: self.members.removed.clone(),
+            forks: Vec::new(),
+            bump_revision: 0,
+            mark_compacted: false,
+        }
+    }
+
+    /// Replaces the v2 tree of `state`, if etcd has a v2 store. Returns the number of its nodes.
+    pub fn write_v2_tree(&self, state: &mut EtcdState) -> Result<usize> {
+        let Some(store) = &self.v2 else { return Ok(0) };
+        let nodes = store.nodes()?;
+        state.replace_v2_tree(store.index(), &nodes);
+        Ok(nodes.len())
+    }
+
+    /// Converts the next entry, and keeps no doubts about it: a comparison shows its effect in etcd.
+    pub fn convert_certain(&mut self, entry: &EtcdEntry) -> Result<Entry> {
+        let converted = self.try_convert(entry);
+        self.doubts = Doubts::default();
+        converted
+    }
+
+    fn convert(&mut self, entry: &EtcdEntry) -> Result<Entry> {
+        self.try_convert(entry).map_err(|error| anyhow!("{error:#}; {STOP_CLEANLY}"))
     }
 
     /// Converts the next entry. A request in it is checked again when the entry is applied.
     #[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
-    fn convert(&mut self, entry: &EtcdEntry) -> Result<Entry> {
+    fn try_convert(&mut self, entry: &EtcdEntry) -> Result<Entry> {
         let request = |replay: &Self| RequestId::of_etcd(replay.v2.as_ref().map_or(0, V2Store::index));
         let mut payload = || -> Result<_> {
             if entry.is_member_change {
@@ -309,8 +339,7 @@ impl Replay {
             });
             Ok(command.map(|command| Payload::Command { request: request(self), command }))
         };
-        let payload = payload()
-            .map_err(|error| anyhow!("entry {} of the log: {error:#}; {STOP_CLEANLY}", entry.id.index))?;
+        let payload = payload().with_context(|| format!("entry {} of the log", entry.id.index))?;
         Ok(Entry { id: entry.id, payload: payload.unwrap_or(Payload::Empty) })
     }
 

@@ -195,6 +195,34 @@ struct Attributes {
     client_urls: Vec<String>,
 }
 
+/// The requests that the way back to etcd writes into its log.
+#[derive(Debug)]
+pub enum Effect {
+    Txn(pb::TxnRequest),
+    Compact(Revision),
+    Grant(LeaseGrant),
+    Revoke(LeaseId),
+}
+
+impl Effect {
+    /// Encodes the request as one of root, which is permitted with and without authentication.
+    pub fn encode(self, auth_revision: AuthRevision) -> Vec<u8> {
+        let header = Some(Header { username: "root".into(), auth_revision: auth_revision.0 });
+        let mut request = InternalRequest { header, ..InternalRequest::default() };
+        match self {
+            Self::Txn(txn) => request.txn = Some(txn),
+            Self::Compact(revision) => {
+                request.compaction = Some(pb::CompactionRequest { revision: revision.0, physical: false })
+            }
+            Self::Grant(grant) => {
+                request.lease_grant = Some(pb::LeaseGrantRequest { id: grant.lease.0, ttl: grant.ttl_s })
+            }
+            Self::Revoke(lease) => request.lease_revoke = Some(pb::LeaseRevokeRequest { id: lease.0 }),
+        }
+        request.encode_to_vec()
+    }
+}
+
 /// Decodes an entry that does not change the members.
 ///
 /// # Errors

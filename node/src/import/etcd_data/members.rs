@@ -1,7 +1,13 @@
 //! The members of an etcd cluster, as its log changes them.
 
 use anyhow::{Context as _, Result, anyhow};
-use quorate_core::{command::MemberAttributes, consensus::Configuration, types::MemberId};
+use quorate_core::{
+    command::{self, MemberAttributes},
+    consensus::Configuration,
+    machine::View,
+    storage::StateReader,
+    types::MemberId,
+};
 use quorate_etcd::{EtcdSnapshot, EtcdState, MemberChange, MemberChangeKind};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +56,13 @@ impl Members {
     pub fn of_database(state: &EtcdState) -> Result<Self> {
         let current = state.members.iter().map(|(id, json)| Ok((*id, Member::parse(json)?)));
         Ok(Self { current: current.collect::<Result<_>>()?, removed: state.removed.clone() })
+    }
+
+    pub fn of_view(view: &View<impl StateReader>) -> Self {
+        let member = |command::Member { id, name, peer_urls, client_urls, is_learner }| {
+            (id, Member { peer_urls: Some(peer_urls), is_learner, is_promote: false, name, client_urls })
+        };
+        Self { current: view.members().into_iter().map(member).collect(), removed: view.removed().clone() }
     }
 
     /// Applies a logged change, unless etcd rejects it at this point. Returns the number of changes that it

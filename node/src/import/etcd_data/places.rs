@@ -12,7 +12,7 @@ use crate::{
     import::{Unfinished, exists, rename},
     storage::{data_dir, durable, error::StorageError, wal},
 };
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail};
 use nix::fcntl::{Flock, FlockArg};
 use std::{
     fs, io,
@@ -25,10 +25,10 @@ const IMPORTING: &str = "quorate-importing";
 const ASIDE: &str = "member.etcd";
 
 /// The directories in which an etcd member keeps its files.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Places {
     root: PathBuf,
-    member: PathBuf,
+    pub(super) member: PathBuf,
     /// The directory of the database and of the files `*.snap`.
     pub(super) snap: PathBuf,
     /// The directory of the write-ahead log.
@@ -85,8 +85,7 @@ impl Places {
     /// # Errors
     /// The disk fails.
     pub fn find(&self) -> Result<Found> {
-        let moved = [self.root.join(ASIDE).join("snap/db"), self.snap.join(wal::ETCD_ASIDE).join("db")];
-        let moved = moved.into_iter().find(|path| path.exists());
+        let moved = self.moved_database();
         let (has_database, has_log) = (exists(&self.database())?, data_dir::has_log_of_etcd(&self.log));
         if let Some(moved) = &moved
             && self.unfinished().has_state()?
@@ -119,6 +118,18 @@ impl Places {
             )),
             _ => Found::Unusable(StorageError::Etcd(self.root.clone()).to_string()),
         })
+    }
+
+    /// Checks that [`Self::find`] returns [`Found::Whole`].
+    ///
+    /// # Errors
+    /// The directories lack the data of an etcd that Quorate can import.
+    pub fn require_whole(&self) -> Result<()> {
+        match self.find()? {
+            Found::Whole => Ok(()),
+            Found::Unusable(reason) => bail!(reason),
+            Found::Nothing | Found::Interrupted => bail!("{} has no data of etcd", self.root.display()),
+        }
     }
 
     /// etcd can rebuild a missing database from its log, and may then have acknowledged more writes.
@@ -155,6 +166,17 @@ impl Places {
              return to etcd"
         );
         Ok(())
+    }
+
+    /// The places to which an earlier import may have moved the files of etcd.
+    pub(super) fn asides(&self) -> [PathBuf; 3] {
+        [self.root.join(ASIDE), self.snap.join(wal::ETCD_ASIDE), self.log.join(wal::ETCD_ASIDE)]
+    }
+
+    /// The database that an earlier import has moved aside.
+    pub(super) fn moved_database(&self) -> Option<PathBuf> {
+        let [whole, snap, _] = self.asides();
+        [whole.join("snap/db"), snap.join("db")].into_iter().find(|path| path.exists())
     }
 
     /// Moves files out of a directory whose usual place is `member/NAME`. Returns their new place.

@@ -14,6 +14,7 @@ use quorate_core::{
     },
 };
 use serde::Deserialize;
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
@@ -143,6 +144,38 @@ impl V2Store {
     pub fn nodes(&self) -> Result<NodeChanges> {
         self.0.nodes().filter_map(|(path, node)| convert(&path, Some(node.clone())).transpose()).collect()
     }
+}
+
+/// The JSON of a store without keys. etcd 3.4 to 3.6 read their members from it.
+pub fn with_only_members(members: &Members, cluster_version: &str) -> Vec<u8> {
+    let mut files = vec![("/0/version".to_owned(), cluster_version.to_owned())];
+    for (id, member) in &members.current {
+        let raft = json!({ "peerURLs": member.peer_urls, "isLearner": member.is_learner });
+        let attributes = json!({ "name": member.name, "clientURLs": member.client_urls });
+        files.push((format!("/0/members/{id}/raftAttributes"), raft.to_string()));
+        files.push((format!("/0/members/{id}/attributes"), attributes.to_string()));
+    }
+    files.extend(members.removed.iter().map(|id| (format!("/0/removed_members/{id}"), String::new())));
+    let node = |path: &str, value: &str, children: Option<Map<_, _>>| {
+        json!({
+            "Path": path, "CreatedIndex": 0, "ModifiedIndex": 0, "ExpireTime": "0001-01-01T00:00:00Z",
+            "Value": value, "Children": children,
+        })
+    };
+    let directory = |path: &str| node(path, "", Some(Map::new()));
+    let mut root = directory("/");
+    root["Children"]["1"] = directory("/1");
+    for (path, value) in files {
+        let (mut parent, mut above) = (&mut root, String::new());
+        for name in path.split('/').skip(1) {
+            above = format!("{above}/{name}");
+            parent = &mut parent["Children"][name];
+            if *parent == Value::Null {
+                *parent = if above == path { node(&path, &value, None) } else { directory(&above) };
+            }
+        }
+    }
+    json!({ "Root": root, "CurrentIndex": 0 }).to_string().into_bytes()
 }
 
 pub fn member_id(digits: &str) -> Result<MemberId> {

@@ -42,7 +42,6 @@ pub struct Persister {
     metrics: StoreMetrics,
     /// The directory of the current state.
     path: Arc<Mutex<PathBuf>>,
-    #[cfg_attr(not(test), expect(dead_code, reason = "a member ends with its process"))]
     thread: thread::JoinHandle<()>,
 }
 
@@ -112,10 +111,7 @@ impl Persister {
     pub const fn metrics(&self) -> &StoreMetrics {
         &self.metrics
     }
-}
 
-#[cfg(test)]
-impl Persister {
     /// Writes and syncs all queued jobs, and ends the thread.
     pub fn close(self) {
         let _ = self.jobs.send(Job::Store(StoreWork::Sync));
@@ -124,6 +120,7 @@ impl Persister {
     }
 
     /// Writes all queued jobs and ends without a sync, like a process that is killed.
+    #[cfg(test)]
     pub(super) fn abandon(self) {
         drop(self.jobs);
         self.thread.join().unwrap();

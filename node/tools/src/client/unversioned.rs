@@ -81,7 +81,7 @@ impl Client {
     }
 
     /// A page of a member that has applied all acknowledged writes.
-    async fn page(&self, path: &str) -> Result<(StatusCode, String)> {
+    pub async fn page(&self, path: &str) -> Result<(StatusCode, String)> {
         let mut failure = String::new();
         for (address, member) in self.members_in_turn() {
             let ask = async {

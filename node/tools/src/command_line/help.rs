@@ -41,6 +41,7 @@ member promote 8e9e05c52164694d
 member remove 8e9e05c52164694d
 member update 8e9e05c52164694d --peer-urls https://10.0.0.5:2380
 migrate --check --client-certs apiserver-etcd-client.crt
+migrate --back /var/lib/etcd
 move-leader 8e9e05c52164694d --endpoints 10.0.0.1:2379,10.0.0.2:2379
 publish news hello
 put /app/colour blue
@@ -59,6 +60,7 @@ role list
 service register web 10.0.0.1:80 -- ./serve.sh
 service list web
 service watch web
+shadow /var/lib/etcd --listen 127.0.0.1:2390
 snapshot save backup.db
 snapshot restore backup.db --data-dir /var/lib/quorate
 snapshot status backup.db -w table

@@ -4,7 +4,7 @@ use super::{
     Progress, Source,
     report::{LogReport, Report, StateReport},
 };
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use nix::fcntl::FlockArg;
 use quorate_config::Config;
 use quorate_core::cluster::start::Severity;
@@ -19,16 +19,9 @@ use quorate_node::{
 /// The data cannot be imported, or etcd has changed a file in the meantime.
 pub fn convert_running(config: &Config) -> Result<Converted> {
     let places = Places::of(&config.data_dir, config.wal_dir.as_deref());
-    match places.find()? {
-        Found::Whole => {
-            data_dir::separate_wal(&config.data_dir, config.wal_dir.as_deref())?;
-            convert(&places, Flags::of(config))
-        }
-        Found::Unusable(reason) => bail!(reason),
-        Found::Nothing | Found::Interrupted => {
-            bail!("{} has no data of etcd: check --data-dir", config.data_dir.display())
-        }
-    }
+    places.require_whole()?;
+    data_dir::separate_wal(&config.data_dir, config.wal_dir.as_deref())?;
+    convert(&places, Flags::of(config))
 }
 
 /// Checks the data of etcd as a start would, and describes it. Returns whether the directory has such data.

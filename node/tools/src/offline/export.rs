@@ -5,12 +5,13 @@ use super::Source;
 use anyhow::{Result, anyhow};
 use quorate_config::memory::MemoryBudget;
 use quorate_core::{
-    machine::{Machine, MachineInput, MachineSettings},
-    types::{Incarnation, LogIndex, MemberId, Revision},
+    machine::{Machine, MachineInput},
+    types::{LogIndex, Revision},
 };
 use quorate_etcd::{BackupWalk, Versions};
 use quorate_node::{
-    startup::recover::{Found, Phases, machine_limits},
+    import::etcd_data::settings_without_member,
+    startup::recover::{Found, Phases},
     storage::{data_dir::DataDir, wal},
 };
 use ring::digest::{self, SHA256};
@@ -34,7 +35,7 @@ pub struct Exported {
 /// # Errors
 /// The directory is in use, its state cannot be read, or the disk fails.
 pub fn export(source: &Source<'_>, versions: Versions, salvages: bool, path: &Path) -> Result<Exported> {
-    let directory = DataDir::open_shadow(source.root, source.wal, source.encryption_key_file)?;
+    let directory = DataDir::open_copy(source.root, source.wal, source.encryption_key_file)?;
     let segments = wal::list(directory.wal()).map(|files| files.segments).unwrap_or_default();
     let memory = MemoryBudget::of_process(None);
     let found = Found::read(&directory, &segments, memory, LogIndex(0), &|_| {}, &mut Phases::default())?;
@@ -42,9 +43,7 @@ pub fn export(source: &Source<'_>, versions: Versions, salvages: bool, path: &Pa
         anyhow!("cannot use the state in {}: {reason}. Use the data of another member", source.root.display())
     };
     let state = found.state.as_ref().map_err(|failed| unusable(failed.reason()))?;
-    #[expect(clippy::disallowed_methods, reason = "an export starts no member")]
-    let settings =
-        MachineSettings { member: MemberId(1), incarnation: Incarnation(1), limits: machine_limits(memory) };
+    let settings = settings_without_member(memory);
     let damaged =
         |reason: &str| anyhow!("{}, or add --salvage to save the keys that are intact", unusable(reason));
     let log = found.log.as_ref().ok().filter(|_| found.state_found().is_usable());

@@ -55,14 +55,14 @@ pub fn inspect(source: &Source<'_>, progress: Progress<'_>) -> Result<Report> {
         report.find(Severity::Fatal, unfinished.to_string());
         return Ok(report);
     }
-    let directory = DataDir::open_shadow(source.root, source.wal, source.encryption_key_file)?;
+    let directory = DataDir::open_copy(source.root, source.wal, source.encryption_key_file)?;
     report.is_encrypted = directory.data_key().is_some();
     read(source, &directory, progress, &mut report)?;
     find_small_damage(source, &mut report)?;
     // The findings name files in the temporary directory. The operator needs the paths in the data directory.
-    let (shadow, root) = (directory.root().display().to_string(), source.root.display().to_string());
+    let (copy, root) = (directory.root().display().to_string(), source.root.display().to_string());
     for finding in &mut report.findings {
-        finding.text = finding.text.replace(&shadow, &root);
+        finding.text = finding.text.replace(&copy, &root);
     }
     Ok(report)
 }

@@ -30,7 +30,7 @@ use tokio::{task::spawn_blocking, time::timeout};
 use tonic::{Request, Status};
 
 /// The releases of etcd for which a snapshot can be written. The last one is the default.
-const RELEASES: [&str; 4] = ["3.4", "3.5", "3.6", "3.7"];
+pub const RELEASES: [&str; 4] = ["3.4", "3.5", "3.6", "3.7"];
 
 #[derive(Args, Debug)]
 pub struct Options {

@@ -107,10 +107,16 @@ fn the_chart_passes_lint_and_rejects_invalid_values() -> Result<()> {
 fn the_usual_values_of_charts_take_effect() -> Result<()> {
     for (values, text) in [
         ("global.imageRegistry=mirror.test", r#"image: "mirror.test/quorate:"#),
-        ("global.imageRegistry=mirror.test,image.repository=a.test:1/team/q", r#"image: "mirror.test/team/q:"#),
+        (
+            "global.imageRegistry=mirror.test,image.repository=a.test:1/team/q",
+            r#"image: "mirror.test/team/q:"#,
+        ),
         ("global.storageClass=fast,persistence.storageClass=slow", r#"storageClassName: "fast""#),
         ("persistence.storageClass=-", r#"storageClassName: """#),
-        ("autoCompaction.mode=revision,autoCompaction.retention=1000000", "--auto-compaction-retention=1000000\n"),
+        (
+            "autoCompaction.mode=revision,autoCompaction.retention=1000000",
+            "--auto-compaction-retention=1000000\n",
+        ),
         ("persistentVolumeClaimRetentionPolicy.whenScaled=Delete", r#""whenScaled":"Delete""#),
         ("commonLabels.team=a", r#""team": "a""#),
         ("annotations.note=a", r#"annotations: {"note":"a"}"#),

@@ -1,0 +1,334 @@
+//! Turns the data directory of a stopped member into that of an etcd member with the same IDs.
+//!
+//! ```text
+//!  log of Quorate   ── committed ──────────────────────┬── perhaps committed ──────────> end
+//!  files of etcd    database, *.snap                   │   entries with the same effects
+//! ```
+//!
+//! Each member keeps its term, its vote and the IDs of its entries. So the members may have stopped at different
+//! entries: etcd's Raft decides about the last ones, as it would after a restart.
+
+use super::{
+    entry::Effect,
+    members::Members,
+    places::{Places, list},
+    replica::settings_without_member,
+    v2_store,
+};
+use crate::{
+    import::{DatabaseFile, exists, rename},
+    startup::recover::{Found, Phases},
+    storage::{
+        data_dir::{self, DataDir},
+        durable,
+        state::FjallReader,
+        wal,
+    },
+};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use quorate_config::memory::MemoryBudget;
+use quorate_core::{
+    command::{Alarm, LeaseGrant},
+    consensus::Entry,
+    kv::{lease::LeaseChange, mvcc::EventKind},
+    machine::{Machine, MachineEffect, MachineInput, View},
+    types::{LogIndex, Revision, Term},
+    v2::NodePath,
+    wal::{Identity, Recovered},
+};
+use quorate_etcd::{BackupWalk, EtcdLogFile, EtcdSnapshot, EtcdState, Versions};
+use quorate_web::proto::etcdserverpb::{self as pb, request_op::Request};
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    os::unix::fs::{MetadataExt as _, chown},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// While this file is in `member`, a log of etcd proves that all files of etcd are complete.
+const LEAVING: &str = "quorate-leaving";
+/// The directory in `member` for the files of Quorate.
+const ASIDE: &str = "quorate-aside";
+const FIRST_LOG: &str = "0000000000000000-0000000000000000.wal";
+/// Bytes of the database that are in memory at a time.
+const PIECE_BYTES: usize = 1 << 20;
+/// etcd 3.4 reads no record of 10 MiB.
+const ENTRY_BYTES_MAX: usize = 8 << 20;
+/// The remedy if the files of this member are not enough.
+const SETTLE: &str = "nothing was changed. Start the members of Quorate once more, wait until they are healthy, and \
+     stop them with SIGTERM. If others have gone back already, start etcd there, and replace this member";
+
+/// The directories of a member, and the choices of the operator.
+#[derive(Debug)]
+pub struct WayBack<'a> {
+    /// `--data-dir`
+    pub root: &'a Path,
+    /// `--wal-dir`
+    pub wal: Option<&'a Path>,
+    /// The files of etcd are never encrypted.
+    pub encryption_key_file: Option<&'a Path>,
+    /// The release of etcd, such as `3.6`. `None`: the one whose data was imported.
+    pub release: Option<&'a str>,
+    /// Whether v2 keys and v2 users may stay behind.
+    pub drops_v2: bool,
+}
+
+/// The new files of etcd.
+#[derive(Debug)]
+#[expect(missing_docs, reason = "the fields are those of the member")]
+pub struct WentBack {
+    pub identity: Identity,
+    pub term: Term,
+    /// The revision after all entries, including those that may not be committed.
+    pub revision: Revision,
+    /// Such as `3.6.0`.
+    pub cluster_version: String,
+}
+
+impl WayBack<'_> {
+    /// Writes the files of etcd, and moves those of Quorate aside. Returns `None` if it has only completed an
+    /// interrupted call. At any moment, either Quorate or etcd can start on the directory, with all data.
+    ///
+    /// # Errors
+    /// The member runs, its data cannot be converted, or the disk fails. The text has the next step.
+    pub fn go(&self) -> Result<Option<WentBack>> {
+        let places = Places::of(self.root, self.wal);
+        let marker = places.member.join(LEAVING);
+        if data_dir::has_log_of_etcd(&places.log) {
+            ensure!(
+                exists(&marker)?,
+                "{} has the data of etcd already; start etcd on it",
+                self.root.display()
+            );
+            return move_aside(&places).map(|()| None);
+        }
+        ensure!(
+            data_dir::has_own_data(self.root, &places.log) && wal::has_segments(&places.log),
+            "{} has no log of Quorate; check the directory and --wal-dir",
+            places.log.display()
+        );
+        let versions = self.versions(&places)?;
+        // Its lock keeps the member from starting.
+        let directory = DataDir::open_copy(self.root, self.wal, self.encryption_key_file)?;
+        let went_back = self.convert(&directory, &places, versions)?;
+        move_aside(&places)?;
+        Ok(Some(went_back))
+    }
+
+    fn versions(&self, places: &Places) -> Result<Versions> {
+        let imported = || {
+            let state =
+                EtcdState::read(&DatabaseFile::database(&places.moved_database()?, None).ok()?).ok()?;
+            Versions::of_release(state.cluster_version.strip_suffix(".0")?)
+        };
+        self.release
+            .map_or_else(imported, Versions::of_release)
+            .context("the release of etcd is unknown: add --etcd-version")
+    }
+
+    fn convert(&self, directory: &DataDir, places: &Places, versions: Versions) -> Result<WentBack> {
+        let (memory, segments) = (MemoryBudget::of_process(None), wal::list(directory.wal())?.segments);
+        let found = Found::read(directory, &segments, memory, LogIndex(0), &|_| {}, &mut Phases::default())?;
+        let (Ok(log), Ok(state), true) = (&found.log, &found.state, found.state_found().is_usable()) else {
+            bail!(
+                "the log ({}) does not continue the state ({}); {SETTLE}",
+                found.describe_log(),
+                found.describe_state()
+            );
+        };
+        let mut machine = Machine::open(settings_without_member(memory), state.store.reader())
+            .map_err(|failed| anyhow!("{}; {SETTLE}", failed.reason()))?;
+        let (committed, doubted) =
+            log.entries.split_at(log.entries.partition_point(|entry| entry.id.index <= log.commit));
+        apply(&mut machine, committed)?;
+        let base = machine.view();
+        let configuration = base.configuration();
+        ensure!(
+            base.check_not_diverged().is_ok()
+                && !base.is_superseded()
+                && configuration.contains(log.identity.member),
+            "this member has no current data of its cluster; {SETTLE}"
+        );
+        ensure!(configuration.outgoing.is_empty(), "a change of the members is unfinished; {SETTLE}");
+        let snapshot = EtcdSnapshot {
+            last: base.applied(),
+            voters: configuration.voters.clone(),
+            learners: configuration.learners.clone(),
+            v2_store: v2_store::with_only_members(&Members::of_view(&base), &versions.cluster),
+        };
+        let log_file = encode_log(log, &snapshot, &mut machine, doubted)?;
+        let end = machine.view();
+        ensure!(
+            self.drops_v2
+                || end.v2_listing_bytes(&NodePath::default(), true) == 0 && end.v2_auth().users().is_empty(),
+            "the data has v2 keys or v2 users, which etcd would lack; nothing was changed. To go back without them, \
+             add --without-v2"
+        );
+        let cluster_version = versions.cluster.clone();
+        write_database(&base, versions, places)?;
+        let name = format!("{:016x}-{:016x}.snap", snapshot.last.term.0, snapshot.last.index.0);
+        write_file(places, &places.snap.join(name), |file| file.write_all(&snapshot.encode()))?;
+        write_file(places, &places.member.join(LEAVING), |_| Ok(()))?;
+        // From here on, etcd starts on the directory, and Quorate does not.
+        write_file(places, &places.log.join(FIRST_LOG), |file| file.write_all(&log_file))?;
+        Ok(WentBack {
+            identity: log.identity.clone(),
+            term: log.term,
+            revision: end.revision(),
+            cluster_version,
+        })
+    }
+}
+
+/// Returns the changes of leases.
+fn apply(machine: &mut Machine<FjallReader>, entries: &[Entry]) -> Result<Vec<LeaseChange>> {
+    let (mut effects, mut leases) = (Vec::new(), Vec::new());
+    #[expect(clippy::disallowed_methods, reason = "the result stays in memory, and no member runs")]
+    machine.step(MachineInput::Apply(Arc::from(entries)), &mut effects);
+    machine.flush(&mut effects);
+    for effect in effects {
+        match effect {
+            MachineEffect::Leases(changes) => leases = changes,
+            MachineEffect::Fatal(reason) => bail!("{reason}; {SETTLE}"),
+            _ => {}
+        }
+    }
+    Ok(leases)
+}
+
+fn encode_log(
+    log: &Recovered,
+    snapshot: &EtcdSnapshot,
+    machine: &mut Machine<FjallReader>,
+    doubted: &[Entry],
+) -> Result<Vec<u8>> {
+    let mut file = EtcdLogFile::new(0);
+    file.identity(log.identity.cluster, log.identity.member);
+    file.snapshot(&EtcdSnapshot::default());
+    file.snapshot(snapshot);
+    for entry in doubted {
+        let before = machine.view();
+        let leases = apply(machine, std::slice::from_ref(entry))?;
+        let request = effect(&before, &machine.view(), &leases).map_err(|error| {
+            anyhow!("entry {} may not be committed, and {error}; {SETTLE}", entry.id.index)
+        })?;
+        file.entry(
+            entry.id,
+            &request.map(|request| request.encode(before.auth().revision())).unwrap_or_default(),
+        );
+    }
+    file.hard_state(log.term, log.vote, snapshot.last.index);
+    Ok(file.bytes)
+}
+
+/// A request that changes etcd as one entry has changed the state. It has no conditions, so that no difference
+/// between the two programs can change its result.
+fn effect(
+    before: &View<FjallReader>,
+    after: &View<FjallReader>,
+    leases: &[LeaseChange],
+) -> Result<Option<Effect>> {
+    let rare = |view: &View<FjallReader>| {
+        let alarms = view.alarms().iter().filter(|alarm| alarm.kind == alarm.kind.public());
+        let users = (view.auth().is_enabled(), view.auth().revision());
+        (
+            view.configuration().clone(),
+            users,
+            alarms.copied().collect::<Vec<Alarm>>(),
+            view.imported_through(),
+        )
+    };
+    ensure!(rare(before) == rare(after), "changes the members, the users or an alarm");
+    for change in leases {
+        match *change {
+            LeaseChange::Ended(lease) => return Ok(Some(Effect::Revoke(lease))),
+            LeaseChange::Is(lease, granted) if before.lease(lease).is_none() => {
+                return Ok(Some(Effect::Grant(LeaseGrant { lease, ttl_s: granted.ttl_s })));
+            }
+            LeaseChange::Is(..) => {}
+        }
+    }
+    if after.compact_revision() != before.compact_revision() {
+        return Ok(Some(Effect::Compact(after.compact_revision())));
+    }
+    let (mut success, mut bytes) = (Vec::new(), 0);
+    let events =
+        after.events(before.revision(), usize::MAX, usize::MAX).map_err(|_| anyhow!("cannot be read"))?;
+    for event in events {
+        let kv = event.kv.into_plain().and_then(|kv| kv.decode()).context("cannot be read")?;
+        let request = match event.kind {
+            EventKind::Put => Request::RequestPut(pb::PutRequest {
+                key: kv.key,
+                value: kv.value,
+                lease: kv.lease.0,
+                ..Default::default()
+            }),
+            EventKind::Delete => {
+                Request::RequestDeleteRange(pb::DeleteRangeRequest { key: kv.key, ..Default::default() })
+            }
+        };
+        bytes += request.encoded_len() + size_of::<u32>();
+        ensure!(bytes <= ENTRY_BYTES_MAX, "changes more than {} MiB", ENTRY_BYTES_MAX >> 20);
+        success.push(pb::RequestOp { request: Some(request) });
+    }
+    Ok((!success.is_empty()).then(|| Effect::Txn(pb::TxnRequest { success, ..Default::default() })))
+}
+
+fn write_database(view: &View<FjallReader>, versions: Versions, places: &Places) -> Result<()> {
+    let mut walk = BackupWalk::begin(view, versions);
+    write_file(places, &places.database(), |file| {
+        loop {
+            let piece = walk
+                .advance(view, PIECE_BYTES)
+                .map_err(|_| io::Error::other("some values of this member cannot be read"))?;
+            if piece.is_empty() {
+                return Ok(());
+            }
+            file.write_all(&piece)?;
+        }
+    })
+}
+
+/// Gives a file its name only when it is complete and synced. It gets the owner of the member's files.
+fn write_file(places: &Places, path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<()> {
+    let unfinished = path.with_file_name(format!("{LEAVING}.new"));
+    let write = || {
+        let (mut file, model) = (File::create(&unfinished)?, fs::metadata(&places.member)?);
+        fill(&mut file)?;
+        // Only root may give a file away.
+        let _ = chown(&unfinished, Some(model.uid()), Some(model.gid()));
+        file.sync_all()?;
+        durable::rename(&unfinished, path)
+    };
+    // The unfinished file may have filled the disk.
+    write()
+        .inspect_err(|_| drop(fs::remove_file(&unfinished)))
+        .with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Moves the files of Quorate aside, and renames those of the earlier etcd, which would block the next import.
+fn move_aside(places: &Places) -> Result<()> {
+    let segments = wal::list(&places.log)?;
+    segments.remove_unfinished()?;
+    segments.move_aside(&places.log)?;
+    let stays =
+        |name: &str| ["snap", "wal", LEAVING, wal::LOST_AND_FOUND].contains(&name) || name.starts_with(ASIDE);
+    let (files, aside) = (list(&places.member, |name| !stays(name))?, numbered(&places.member.join(ASIDE)));
+    fs::create_dir(&aside).with_context(|| format!("cannot create {}", aside.display()))?;
+    for file in files {
+        rename(&file, &aside.join(file.file_name().unwrap_or_default()))?;
+    }
+    for earlier in places.asides().iter().filter(|earlier| earlier.exists()) {
+        rename(earlier, &numbered(earlier))?;
+    }
+    let marker = places.member.join(LEAVING);
+    let removed = fs::remove_file(&marker).and_then(|()| durable::sync_name(&marker));
+    removed.with_context(|| format!("cannot delete {}", marker.display()))
+}
+
+/// The path with the first number that is not in use.
+fn numbered(path: &Path) -> PathBuf {
+    let mut names = (1_u64..).map(|number| PathBuf::from(format!("{}-{number}", path.display())));
+    names.find(|name| !name.exists()).expect("numbers do not end")
+}

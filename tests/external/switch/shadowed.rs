@@ -1,0 +1,91 @@
+//! A shadow beside etcd: its restarts, its gaps, and differences. `cell` switches with its state.
+
+use harness::{content, files, prelude::*, shadow};
+use std::fs;
+
+#[tokio::test]
+async fn a_shadow_continues_after_kills_and_begins_again_after_a_gap() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Etcd, 1, &[]).await?;
+    let member = &mut cluster.members[0];
+    let mut first = shadow::start(member, &[]).await?;
+    content::fill(&member.client).await?;
+    shadow::wait_equal(&first, member.client.revision().await?).await?;
+    first.kill()?;
+    member.client.set("unseen", "1").await?;
+    let address = free_address()?;
+    let second = shadow::start(member, &[format!("--listen={address}")]).await?;
+    member.restart().await?;
+    shadow::wait_equal(&second, member.client.set("restarted", "1").await?).await?;
+    let report = Client::new(&address);
+    assert_eq!(
+        (report.metric("quorate_shadow_gaps_total")?, report.metric("quorate_shadow_difference")?),
+        (0.0, 0.0)
+    );
+    assert!(report.metric("quorate_shadow_equal_commands")? > 20.0, "the count began again");
+    assert_contains(&report.get_page("/")?.1, &["Equal for", "does not test"]);
+
+    // The new member has the same IDs, and a log file with the same name.
+    member.kill()?;
+    fs::rename(&member.data_dir, member.data_dir.with_extension("old"))?;
+    second.pause()?;
+    member.start().await?;
+    second.resume()?;
+    for _ in 0..30 {
+        member.client.set("other", "1").await?;
+    }
+    shadow::wait_equal(&second, 31).await?;
+    assert_eq!(report.metric("quorate_shadow_gaps_total")?, 1.0);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_difference_names_its_key_and_keeps_the_state_from_a_switch() -> Result<()> {
+    for is_compared in [true, false] {
+        let mut cluster = Cluster::start(Server::Etcd, 1, &[]).await?;
+        let member = &mut cluster.members[0];
+        let mut first = shadow::start(member, &[]).await?;
+        shadow::wait_equal(&first, member.client.set("early", "1").await?).await?;
+        first.kill()?;
+        let revision = member.client.set("secret", "first-value").await?;
+        member.stop().await?;
+        let path = member.data_dir.join("member/snap/db");
+        let mut database = fs::read(&path)?;
+        for at in 0..database.len() {
+            if database[at..].starts_with(b"first-value") {
+                database[at..at + 5].copy_from_slice(b"other");
+            }
+        }
+        fs::write(path, database)?;
+        if is_compared {
+            member.start().await?;
+            let expected = format!("at revision {revision}, the key \"secret\" has another value");
+            let output =
+                shadow::spawn(&programs::quorate()?, member, &[])?.wait_failure(&[&expected]).await?;
+            assert!(!output.contains("-value"), "{output}");
+            member.stop().await?;
+        }
+        member.binary = programs::quorate()?;
+        member.start().await?;
+        let reason = if is_compared { "has found a difference" } else { "differs from the database of etcd" };
+        assert_contains(&member.log_text()?, &[reason]);
+        assert_eq!(member.client.value("secret").await?, "other-value");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_shadow_changes_no_file_of_others_and_reports_a_wrong_member() -> Result<()> {
+    let (mut cluster, other) =
+        tokio::try_join!(Cluster::start(Server::Etcd, 1, &[]), Cluster::start(Server::Etcd, 1, &[]))?;
+    let member = &mut cluster.members[0];
+    member.stop().await?;
+    let before = files::fingerprint(&member.data_dir)?;
+    for (flag, reason) in [
+        (format!("--endpoints={}", other.address), "correct --endpoints"),
+        (format!("--shadow-dir={}", member.data_dir.display()), "has other files"),
+    ] {
+        shadow::spawn(&programs::quorate()?, member, &[flag])?.wait_failure(&[reason]).await?;
+    }
+    assert_eq!(files::fingerprint(&member.data_dir)?, before);
+    Ok(())
+}

@@ -1,0 +1,37 @@
+//! `quorate shadow` beside a member of etcd.
+
+use crate::{member::Member, process::Process, programs, wait::eventually};
+use anyhow::{Context as _, Result};
+use std::{path::Path, process::Command};
+
+/// The message of a member that has started with the state of a shadow.
+pub const TOOK_OVER: &str = "took over the state of the shadow";
+
+/// Starts a shadow that compares every second, and waits until it follows. `flags` may name other endpoints.
+pub async fn start(member: &Member, flags: &[String]) -> Result<Process> {
+    let shadow = spawn(&programs::quorate()?, member, flags)?;
+    shadow.wait_logged(&["following member"]).await?;
+    Ok(shadow)
+}
+
+/// As [`start`], with another program, and without the wait.
+pub fn spawn(program: &Path, member: &Member, flags: &[String]) -> Result<Process> {
+    let mut command = Command::new(program);
+    command.env_clear().env("ETCDCTL_ENDPOINTS", &member.client.address);
+    Process::spawn(command.arg("shadow").arg(&member.data_dir).arg("--compare-every=1s").args(flags))
+}
+
+/// Waits for a comparison without a difference, at this revision or a later one.
+pub async fn wait_equal(shadow: &Process, revision: i64) -> Result<()> {
+    let compared = |line: &str| line.split_once("up to revision ")?.1.split(';').next()?.parse::<i64>().ok();
+    let text = eventually("the shadow compares", async || {
+        let (has_ended, text) = (shadow.has_ended()?, shadow.log_text()?);
+        Ok((has_ended || text.lines().filter_map(compared).any(|found| found >= revision)).then_some(text))
+    });
+    let text = text.await.with_context(|| shadow.last_lines())?;
+    anyhow::ensure!(
+        text.lines().filter_map(compared).any(|found| found >= revision),
+        "the shadow has ended: {text}"
+    );
+    Ok(())
+}
