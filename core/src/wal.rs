@@ -210,7 +210,7 @@ pub struct Location {
 }
 
 const REPLACE: &str = "replace this member, because data that it has acknowledged is lost: run \
-    `quorate member remove` and `quorate member add`, and start it with an empty data directory \
+    `quorate member remove` and `quorate member add` (not with --auto-join), and start it with an empty data directory \
     (and an empty --wal-dir)";
 
 /// Why a WAL cannot be opened. Each error names the file and the offset, and says what to do.

@@ -7,6 +7,7 @@
 // Unit tests play the part of the member, so `clippy.toml` does not apply to them.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod accounts;
 pub mod actors;
 pub mod client;
 pub mod clock;

@@ -4,6 +4,7 @@
 mod applicant;
 mod banner;
 mod discovery;
+mod first_users;
 mod force;
 pub(crate) mod join;
 mod outdated;
@@ -57,6 +58,7 @@ pub fn run(config: Config, restore_backup: restore::Restore) -> Result<()> {
         tracing::warn!(target: "quorate", "{warning}");
     }
     raise_limits(&config)?;
+    config.users_file.as_deref().map(first_users::read).transpose()?;
     let sockets = Sockets::bind(&config)?;
     let directory = open_directory(&config)?;
     let tls = Tls::read(&config, &directory)?;

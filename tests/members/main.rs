@@ -11,6 +11,7 @@ mod hostile;
 mod leader_changes;
 mod logs;
 mod secured;
+mod users_file;
 
 /// The server on which the claims of the contract are checked.
 const SERVER: harness::cluster::Server = harness::cluster::Server::Quorate;

@@ -92,6 +92,8 @@ pub struct Options {
     pub gateway: bool,
     /// Whether the web console is served (`--console`). It also needs the gateway.
     pub console: bool,
+    /// Whether members replace themselves (`--auto-join`). Only the advice of the verdict depends on it.
+    pub auto_join: bool,
     /// The clients that `/v2/` serves (`--enable-v2`).
     pub v2: V2Access,
     /// A request that takes longer is reported as slow (`--warning-unary-request-duration`).
@@ -128,6 +130,7 @@ impl Default for Options {
             hosts: Hosts::default(),
             gateway: true,
             console: true,
+            auto_join: false,
             v2: V2Access::default(),
             slow_request: Duration::from_millis(300),
             slow_apply: Duration::from_millis(100),

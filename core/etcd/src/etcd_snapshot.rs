@@ -1,4 +1,4 @@
-//! What etcd keeps about its members outside of its database: a file `member/snap/*.snap`, and the
+//! The data that etcd keeps about its members outside of its database: a file `member/snap/*.snap`, and the
 //! changes of the members in its log.
 //!
 //! ```text

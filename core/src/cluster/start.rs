@@ -156,7 +156,7 @@ impl StartError {
     pub fn explain(self, log: Place<'_>, state: Place<'_>) -> String {
         const RETRY: &str = "Nothing was changed, and the data may be intact: check the disk, the free \
              memory and the limit of open files (ulimit -n), then start this member again";
-        const REPLACE: &str = "replace this member: run `quorate member remove` and `quorate member add`, \
+        const REPLACE: &str = "replace this member: run `quorate member remove` and `quorate member add` (not with --auto-join), \
              and start it with an empty data directory (and an empty --wal-dir)";
         const PROMISES: &str = "data that this member has acknowledged is lost. Nothing was changed";
         let (Place { directory: log, found: in_log }, Place { directory: state, found: in_state }) =

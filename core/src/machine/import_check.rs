@@ -66,7 +66,7 @@ impl<R: StateReader> Applier<R> {
                         return Err(Fatal(format!(
                             "member {} has started from other data than a majority of the members. Its data \
                              is unchanged. If the data of the majority is right, replace this member: run \
-                             `quorate member remove` and `quorate member add`, and start it with an empty \
+                             `quorate member remove` and `quorate member add` (not with --auto-join), and start it with an empty \
                              data directory. Otherwise, stop all members, and restore each from the same \
                              snapshot",
                             self.member()

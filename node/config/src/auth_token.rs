@@ -19,6 +19,10 @@ pub(super) struct AuthFlags {
     /// Cost of hashing a password, from 4 to 31. Each step doubles the time
     #[arg(long, default_value = "10")]
     pub bcrypt_cost: u32,
+    /// Users and roles as for `quorate auth apply`. If authentication is off at the start, create them and enable it
+    /// before serving any client
+    #[arg(long, value_name = "FILE")]
+    pub users_file: Option<PathBuf>,
 }
 
 #[derive(Clone, Default)]

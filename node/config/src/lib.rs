@@ -152,6 +152,8 @@ pub struct Config {
     /// Requests are also logged if their last phase, applying or reading, takes longer.
     pub slow_apply: Duration,
     pub bcrypt_cost: u32,
+    /// See docs/guides/users.md.
+    pub users_file: Option<PathBuf>,
     pub auth_token_ttl: Duration,
     /// The keys of JSON web tokens; `None`: tokens of type "simple".
     pub token_settings: Option<TokenSettings>,
@@ -285,6 +287,7 @@ impl Config {
             unsafe_no_fsync: storage.unsafe_no_fsync,
 
             bcrypt_cost: or_default(auth.bcrypt_cost, 4..=31, "bcrypt-cost", &mut given),
+            users_file: auth.users_file,
             auth_token_ttl: Duration::from_secs(auth.auth_token_ttl),
             token_settings: auth.auth_token.settings,
 

@@ -236,7 +236,7 @@ fn log_disk_alarm(active: bool, member: MemberId) {
     if active {
         tracing::warn!(
             target: "quorate", member_id = %member,
-            "no majority of the members has room on its disks; raising the NOSPACE alarm until there is room; \
+            "no majority of the members has room on its disks and in its memory; raising the NOSPACE alarm until there is room; \
              enlarge the disks, or delete keys and compact"
         );
     } else {

@@ -2,7 +2,7 @@
 
 use super::own_backup::{BackupMetrics, Supervisor};
 use super::{
-    Sockets, Tls, applicant, banner, force, log_removed, new_lineage, outdated, peers,
+    Sockets, Tls, applicant, banner, first_users, force, log_removed, new_lineage, outdated, peers,
     recover::RecoveredMember,
     service_manager::ServiceManager,
     settings,
@@ -111,6 +111,9 @@ pub(super) async fn serve(
     let announce = async {
         member.compare_import().await;
         member.announce().await;
+        if let Some(file) = &member.config.users_file {
+            first_users::create(&member.backend, file, member.config.bcrypt_cost).await?;
+        }
         member.backup_metrics.note_lineage(member.backend.current().lineage());
         may_rejoin = false;
         force::spend(&member.config, &member.directory)?;
@@ -443,6 +446,7 @@ impl RunningMember {
                 && options.gateway
                 && is_named
                 && !is_joining
+                && (self.config.users_file.is_none() || view.auth().is_enabled())
                 && view.applied().index >= raft.committed
             {
                 tracing::info!(target: "quorate", "this member is not ready; run `quorate status` for the cause");

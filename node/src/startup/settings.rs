@@ -126,6 +126,7 @@ pub(super) fn server_context(
         lease_seed,
         gateway: config.gateway,
         console: config.console,
+        auto_join: config.auto_join,
         v2: config.v2,
         slow_request: config.slow_request,
         slow_apply: config.slow_apply,

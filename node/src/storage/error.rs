@@ -65,14 +65,14 @@ pub enum StorageError {
     WalEnded,
     #[error(
         "the data key in {0} is damaged ({1}), so the data directory cannot be decrypted. Restore the file \
-         from a copy, or replace this member: run `quorate member remove` and `quorate member add`, and \
+         from a copy, or replace this member: run `quorate member remove` and `quorate member add` (not with --auto-join), and \
          start it with an empty data directory (and an empty --wal-dir)"
     )]
     DamagedDataKey(PathBuf, io::Error),
     #[error(
         "--encryption-key-file is set, but the data directory has no data key ({0} is missing). If the data \
          is encrypted, restore this file. If not, start without --encryption-key-file; to encrypt the data, \
-         replace this member: run `quorate member remove` and `quorate member add`, and start it with an \
+         replace this member: run `quorate member remove` and `quorate member add` (not with --auto-join), and start it with an \
          empty data directory (and an empty --wal-dir)"
     )]
     NoDataKey(PathBuf),

@@ -23,7 +23,7 @@ pub fn conflict(root: &Path, member: MemberId) -> Result<Option<String>> {
         format!(
             "the write-ahead log belongs to member {member}, but {} names member {owner}. Nothing was \
              changed. Restore the log of member {owner} (check --wal-dir), or replace this member: run \
-             `quorate member remove` and `quorate member add`, and start it with an empty data directory \
+             `quorate member remove` and `quorate member add` (not with --auto-join), and start it with an empty data directory \
              (and an empty --wal-dir)",
             root.join(NAME).display()
         )

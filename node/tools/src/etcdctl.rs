@@ -5,6 +5,7 @@ mod alarm;
 mod auth;
 mod endpoint;
 mod json;
+mod keep;
 mod keys;
 mod lease;
 mod member;

@@ -13,7 +13,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Health", &["status", "top", "endpoint", "alarm"]),
     ("Cluster", &["member", "move-leader", "compaction", "defrag"]),
     ("Access", &["user", "role", "auth"]),
-    ("Data", &["snapshot", "backup", "migrate", "check", "recover"]),
+    ("Data", &["snapshot", "backup", "shadow", "migrate", "check", "recover"]),
     ("Other", &["demo", "version", "completions"]),
 ];
 

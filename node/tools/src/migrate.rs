@@ -36,7 +36,7 @@ pub struct Options {
     /// Turn the data directory of this stopped member of Quorate into one of etcd, with all writes and the same IDs
     #[arg(long, value_name = "DATA-DIR", conflicts_with_all = ["check", "pid", "client_certs", "member_flags"])]
     back: Option<PathBuf>,
-    /// With --back: the release of etcd (default: the one whose data the member has imported)
+    /// With --back: the release of etcd (default: the release from before the switch)
     #[arg(long, value_name = "RELEASE", value_parser = RELEASES, conflicts_with = "check")]
     etcd_version: Option<String>,
     /// The process of etcd, if several run on this machine

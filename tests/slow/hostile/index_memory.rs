@@ -17,7 +17,7 @@ async fn a_member_warns_and_rejects_puts_while_it_can_still_delete_all_keys() ->
     let error = load::run(2, Until::Operations(3_000), put).await.err().context("the memory never fills")?;
     assert_contains(&format!("{error:?}"), &["database space exceeded"]);
     let is_explained =
-        async || Ok(member.client.get_page("/console/api/cluster")?.1.contains("Memory fills"));
+        async || Ok(member.client.post("/console/api/cluster", "{}")?.1.to_string().contains("Memory fills"));
     eventually("the verdict names the memory", is_explained).await?;
     member.restart().await?;
     let deleted = member.client.delete(message::delete("/", "0")).await?;

@@ -25,7 +25,7 @@ impl Dismissal {
         let old_copy = |evidence: &str| {
             format!(
                 "member {member} runs on an old copy of its data directory: {evidence}. Restore the newest data \
-                 directory, or run `quorate member remove {member}` and `quorate member add`, and start the \
+                 directory, or run `quorate member remove {member}` and `quorate member add` (not with --auto-join), and start the \
                  member with an empty data directory (and an empty --wal-dir)"
             )
         };
@@ -36,7 +36,7 @@ impl Dismissal {
             Self::OldIncarnation => old_copy("the cluster has seen a later start of this member"),
             Self::Cloned => format!(
                 "another process is already connected as member {member}. Never start a copy of a data directory: \
-                 run `quorate member add`, and start the new member with an empty one"
+                 run `quorate member add` (not with --auto-join), and start the new member with an empty one"
             ),
             Self::LeftBehind(end) => format!(
                 "member {member} was left behind: another member has continued alone from entry {}, and may lack \

@@ -40,7 +40,7 @@ const WITHIN_DATA: &str = "quorate-shadow";
 /// A starting member waits this long for the end of a shadow.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What a shadow knows beside its state.
+/// The results of a shadow, which outlast its process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Record {
     /// How often the shadow had to begin again.

@@ -37,6 +37,7 @@ lease timetolive 694d77aa9e38260f --keys
 lock nightly -- ./report.sh
 member list -w table
 member add m4 --peer-urls https://10.0.0.4:2380 --learner
+member keep m3 m2 m1
 member promote 8e9e05c52164694d
 member remove 8e9e05c52164694d
 member update 8e9e05c52164694d --peer-urls https://10.0.0.5:2380

@@ -53,6 +53,12 @@ pub enum Request {
         #[arg(long, conflicts_with = "id")]
         name: Option<String>,
     },
+    /// Prepare a rolling restart: check that these members keep a quorum through it, and remove all others
+    Keep {
+        /// Names of the members, in the order of their restarts. They need not exist yet
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -112,6 +118,7 @@ pub async fn run(client: &Client, page: &mut Page, request: Request) -> Result<(
             })?;
             show_change(page, &removed, removed.header, id, "removed from");
         }
+        Request::Keep { names } => Box::pin(super::keep::run(client, page, &names)).await?,
     }
     Ok(())
 }

@@ -57,7 +57,7 @@ pub struct Role {
     pub role: String,
 }
 
-pub fn parse_access(text: &str) -> Result<Type, Failure> {
+fn parse_access(text: &str) -> Result<Type, Failure> {
     Type::from_str_name(&text.to_uppercase())
         .ok_or_else(|| Failure::new(BAD_ARGUMENTS, "expected read, write or readwrite"))
 }

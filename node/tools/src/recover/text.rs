@@ -193,8 +193,9 @@ impl Survey {
         let own = self.members().into_iter().find(|known| known.id == id).unwrap_or_default();
         let endpoint = own.client_urls.first().map_or("http://localhost:2379", String::as_str);
         let mut text = format!(
-            "{first}. Start {own_name} with its usual flags.\n{}. Add the other members again, one after the \
-             other. Start each with an empty data directory and the flags that the command prints:\n",
+            "{first}. Start {own_name} with its usual flags.\n{}. With --auto-join, start the other members with empty \
+             data directories. Without it, add them again, one after the other, and start each with an empty data \
+             directory and the flags that the command prints:\n",
             first + 1
         );
         for other in self.others(member) {

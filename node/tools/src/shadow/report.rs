@@ -89,7 +89,8 @@ impl Report {
 
     /// An unknown figure is left out, because a zero would look like a measurement.
     pub fn metrics(&self) -> Result<String, fmt::Error> {
-        let (mut registry, run) = (Registry::with_prefix("quorate_shadow"), self.record.run.as_ref());
+        let (mut registry, run) = (Registry::default(), self.record.run.as_ref());
+        let named = |name| format!("quorate_shadow_{name}");
         let compared = run.filter(|run| run.comparisons > 0);
         for (name, help, value) in [
             (
@@ -114,16 +115,16 @@ impl Report {
             ),
             ("lag_commands", "Log entries that etcd has applied, and the shadow has not", self.lag_entries),
             ("disk_bytes", "Disk space of the state of the shadow", self.disk_bytes[0]),
-            ("etcd_disk_bytes", "Disk space of the database of etcd", self.disk_bytes[1]),
+            ("disk_of_etcd_bytes", "Disk space of the database of etcd", self.disk_bytes[1]),
             ("memory_bytes", "Resident memory of the shadow", self.memory_bytes[0]),
-            ("etcd_memory_bytes", "Resident memory of etcd", self.memory_bytes[1]),
+            ("memory_of_etcd_bytes", "Resident memory of etcd", self.memory_bytes[1]),
         ] {
             if let Some(value) = value {
-                registry.register(name, help, ConstGauge::new(value));
+                registry.register(named(name), help, ConstGauge::new(value));
             }
         }
         registry.register(
-            "gaps",
+            named("gaps"),
             "Times that the shadow had to begin again",
             ConstCounter::new(self.record.gaps),
         );

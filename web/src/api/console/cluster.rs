@@ -50,7 +50,8 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
     let is_root = service.require_root(&call).is_ok();
     let unstarted =
         members.iter().filter(|member| member.client_urls.is_empty()).map(|member| member.id).collect();
-    let verdict = judge(&Evidence { health: &health, alarms: view.alarms().to_vec(), unstarted, is_root });
+    let (alarms, auto_join) = (view.alarms().to_vec(), service.server.options().auto_join);
+    let verdict = judge(&Evidence { health: &health, alarms, unstarted, is_root, auto_join });
     let members = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
     let members = members.map(|(member, report)| {
         let lag = report.as_ref().ok().zip(leader);

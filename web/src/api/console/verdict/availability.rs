@@ -55,8 +55,13 @@ fn margin(evidence: &Evidence<'_>) -> Option<String> {
 pub(super) fn members_down(evidence: &Evidence<'_>) -> Option<Finding> {
     let mut down = evidence.down();
     down.retain(|id| !evidence.unstarted.contains(id));
-    let next_step = "Start each missing member, or read its log and check its network. Replace a member that is \
-                     lost for good: `quorate member remove`, then `quorate member add`.";
+    let next_step = if evidence.auto_join {
+        "Start each missing member, or read its log and check its network. If its disk is lost, start it with an \
+         empty one: it replaces itself."
+    } else {
+        "Start each missing member, or read its log and check its network. Replace a member that is lost for good: \
+         `quorate member remove`, then `quorate member add`."
+    };
     let cause =
         format!("{}. {}{}", silent(evidence, &down), margin(evidence)?, why_unreached(evidence, &down));
     (!down.is_empty()).then(|| Finding::new(Kind::MemberDown, evidence.names(&down), cause, next_step))

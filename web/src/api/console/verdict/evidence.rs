@@ -18,6 +18,8 @@ pub(in crate::api::console) struct Evidence<'a> {
     pub unstarted: Vec<MemberId>,
     /// Whether the caller may see the names of clients.
     pub is_root: bool,
+    /// Whether members replace themselves.
+    pub auto_join: bool,
 }
 
 impl Evidence<'_> {

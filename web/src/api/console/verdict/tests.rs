@@ -82,6 +82,7 @@ impl Case {
             alarms: self.alarms,
             unstarted: self.unstarted,
             is_root: self.is_root,
+            auto_join: false,
         })
     }
 
