@@ -1,6 +1,6 @@
 # The guide is docs/guides/helm.md in the repository of Quorate.
 
-# 1, 3, 5 or 7 members. Before you lower the number, remove the members as the guide describes.
+# 1, 3, 5 or 7 members. Helm removes members before it lowers the number; for other tools, see the guide.
 replicas: 3
 # With "existing", members that have all lost their data never start an empty cluster. `restore.from` overrides this.
 initialClusterState: new
@@ -17,8 +17,9 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# These two values are a part of the members' addresses: never change them after the installation.
+# These three values are a part of the members' addresses: never change them after the installation.
 fullnameOverride: "" # default: RELEASE-quorate, or RELEASE if it contains "quorate"
+membersServiceSuffix: members # "headless" keeps the addresses of a release of Bitnami's chart
 clusterDomain: cluster.local
 
 # Kubernetes rejects later changes of these values. To grow a volume, edit its claim.

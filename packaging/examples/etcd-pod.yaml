@@ -1,5 +1,5 @@
-# The static pod of kubeadm with the image of Quorate. On an existing control plane, change only the line
-# `image:` in /etc/kubernetes/manifests/etcd.yaml: Quorate imports the data of etcd at its first start.
+# The static pod of kubeadm with the image of Quorate. On an existing control plane, only the line `image:` in
+# /etc/kubernetes/manifests/etcd.yaml changes. Follow docs/guides/kubernetes.md, because kubeadm must learn of it, too.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -6,7 +6,7 @@
 
 {{/* Each member has the host name POD.DOMAIN. */}}
 {{- define "quorate.domain" -}}
-{{ include "quorate.name" . }}-members.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{ include "quorate.name" . }}-{{ .Values.membersServiceSuffix }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
 {{/* Empty without TLS. */}}
@@ -77,6 +77,71 @@ imagePullPolicy: {{ .pullPolicy }}
 securityContext: {{ toJson .Values.securityContext }}
 terminationMessagePolicy: FallbackToLogsOnError
 command: [quorate]
+{{- end -}}
+
+{{/* A job that runs one command. Takes the context, the end of the name, the hooks, the arguments and the retries. */}}
+{{- define "quorate.job" -}}
+{{- $root := .root -}}
+apiVersion: batch/v1
+kind: Job
+{{ include "quorate.metadata" (list $root .name) }}
+  annotations:
+    helm.sh/hook: {{ .hooks }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: {{ .retries }}
+  {{- $job := . }}
+  {{- with $root }}
+  {{- $tls := include "quorate.tlsSecret" . }}
+  template:
+    metadata:
+      labels: {{- merge (include "quorate.podLabels" (list . "job") | fromYaml) .Values.podLabels .Values.commonLabels | toYaml | nindent 8 }}
+      annotations: {{ toJson .Values.podAnnotations }}
+    spec:
+      {{- include "quorate.pod" . | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: job
+          {{- include "quorate.container" . | nindent 10 }}
+          args: {{ toJson $job.args }}
+          env:
+            {{- with .Values.auth.secretName }}
+            - {name: ETCDCTL_USER, value: root}
+            - name: ETCDCTL_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: {{ quote . }}, key: root}
+            {{- end }}
+            - {name: ETCDCTL_ENDPOINTS, value: {{ include "quorate.url" . | quote }}}
+            {{- include "quorate.clientEnv" . | indent 12 }}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {cpu: 500m, memory: 128Mi}
+          volumeMounts:
+            {{- if $job.readsUsers }}{{ include "quorate.userMounts" . | nindent 12 }}{{ end }}
+            {{- if $tls }}
+            - {name: tls, mountPath: /etc/quorate/tls, readOnly: true}
+            {{- else if not $job.readsUsers }} []
+            {{- end }}
+      volumes:
+        {{- if $job.readsUsers }}{{ include "quorate.userVolumes" . | nindent 8 }}{{ end }}
+        {{- if $tls }}
+        - name: tls
+          secret: {secretName: {{ quote $tls }}}
+        {{- else if not $job.readsUsers }} []
+        {{- end }}
+  {{- end }}
+{{- end -}}
+
+{{- define "quorate.userMounts" -}}
+- {name: users, mountPath: /etc/quorate/users, readOnly: true}
+- {name: passwords, mountPath: /etc/quorate/passwords, readOnly: true}
+{{- end -}}
+
+{{- define "quorate.userVolumes" -}}
+- name: users
+  configMap: {name: {{ include "quorate.name" . }}-users}
+- name: passwords
+  secret: {secretName: {{ quote .Values.auth.secretName }}}
 {{- end -}}
 
 {{/* The variables for client commands in a pod. */}}

@@ -22,6 +22,18 @@ spec:
     {{- range .Values.tls.certManager.extraDnsNames }}
     - {{ quote . }}
     {{- end }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+{{ include "quorate.metadata" (list . "-console") }}
+spec:
+  secretName: {{ $name }}-console
+  issuerRef: {{ toJson $issuer }}
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
+  usages: [digital signature, client auth]
+  # The console rejects a common name. cert-manager then needs another kind of name.
+  subject: {organizations: [console]}
+  uris: ["urn:quorate:console"]
 {{- range .Values.tls.certManager.clients }}
 ---
 apiVersion: cert-manager.io/v1

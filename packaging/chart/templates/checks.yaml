@@ -6,8 +6,8 @@
   {{- if and (or .peerSecretName .certManager.issuerRef) (not (include "quorate.tlsSecret" $)) }}
     {{- fail "TLS is configured, but off: set tls.secretName or tls.certManager.enabled" }}
   {{- end }}
-  {{- if or (has "member" .certManager.clients) (has "authority" .certManager.clients) }}
-    {{- fail "the names member and authority are reserved: rename the client in tls.certManager.clients" }}
+  {{- if or (has "member" .certManager.clients) (has "authority" .certManager.clients) (has "console" .certManager.clients) }}
+    {{- fail "the names member, authority and console are reserved: rename the client in tls.certManager.clients" }}
   {{- end }}
 {{- end }}
 
@@ -37,9 +37,6 @@
 {{- /* Only `helm upgrade` sees the running objects; `helm template` does not. */ -}}
 {{- $name := include "quorate.name" . }}
 {{- $ready := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 | int }}
-{{- if gt $ready (int .Values.replicas) }}
-  {{- fail (printf "replicas is %v, but %d members are ready: first remove those with the highest numbers, see docs/guides/helm.md" .Values.replicas $ready) }}
-{{- end }}
 {{- $members := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-members") | dig "data" "members" "" }}
 {{- $first := printf "=%s://%s-0.%s:" (include "quorate.scheme" .) $name (include "quorate.domain" .) }}
 {{- if and $ready $members (not (contains $first $members)) }}

@@ -19,7 +19,7 @@ kind: StatefulSet
   annotations: {{ toJson .Values.annotations }}
 spec:
   replicas: {{ .Values.replicas }}
-  serviceName: {{ $name }}-members
+  serviceName: {{ $name }}-{{ .Values.membersServiceSuffix }}
   # A new cluster needs all members before one of them is ready.
   podManagementPolicy: Parallel
   minReadySeconds: 10
@@ -83,6 +83,9 @@ spec:
             {{- if $secrets.encryption }}
             - --encryption-key-file=/etc/quorate/encryption/keys
             {{- end }}
+            {{- if .Values.auth.secretName }}
+            - --users-file=/etc/quorate/users/users.yaml
+            {{- end }}
             {{- with .Values.backup.to }}
             - {{ print "--backup-to=" . | quote }}
             - --backup-retention={{ $.Values.backup.retention }}
@@ -137,6 +140,12 @@ spec:
             httpGet: {path: {{ $path }}, port: metrics}
             {{- with get $.Values $probe }}{{ toYaml . | nindent 12 }}{{ end }}
           {{- end }}
+          {{- if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
+          # The service sends new connections to a pod for a moment after its deletion.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5}
+          {{- end }}
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/quorate}
@@ -146,6 +155,7 @@ spec:
             - {name: {{ $volume }}, mountPath: /etc/quorate/{{ $volume }}, readOnly: true}
             {{- end }}
             {{- end }}
+            {{- if .Values.auth.secretName }}{{ include "quorate.userMounts" . | nindent 12 }}{{ end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
@@ -160,6 +170,7 @@ spec:
           secret: {secretName: {{ quote $secret }}, defaultMode: 288} # 0440
         {{- end }}
         {{- end }}
+        {{- if .Values.auth.secretName }}{{ include "quorate.userVolumes" . | nindent 8 }}{{ end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
         {{- end }}

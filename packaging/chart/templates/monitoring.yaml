@@ -13,7 +13,7 @@ spec:
       relabelings:
         - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
 {{- if .Values.monitoring.alerts }}
-{{- $own := printf `job="%s-members", namespace="%s"` (include "quorate.name" .) .Release.Namespace }}
+{{- $own := printf `job="%s-%s", namespace="%s"` (include "quorate.name" .) .Values.membersServiceSuffix .Release.Namespace }}
 {{- /* A pod without a node is no target of Prometheus, so these rules compare with `replicas`. */}}
 {{- $up := printf "(sum by (job) (up{%s}) or max by (job) (absent(up{%s})) * 0)" $own $own }}
 {{- $replaced := dict

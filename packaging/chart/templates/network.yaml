@@ -11,7 +11,7 @@ spec:
 # Members and Prometheus must also find a member that is not ready.
 apiVersion: v1
 kind: Service
-{{ include "quorate.metadata" (list . "-members") }}
+{{ include "quorate.metadata" (list . (print "-" .Values.membersServiceSuffix)) }}
     app.kubernetes.io/component: member
 spec:
   clusterIP: None
@@ -39,7 +39,7 @@ spec:
       {{- with .Values.networkPolicy.clients }}
       from:
         - podSelector:
-            matchLabels: {{- include "quorate.podLabels" (list $ "users") | nindent 14 }}
+            matchLabels: {{- include "quorate.podLabels" (list $ "job") | nindent 14 }}
         {{- toYaml . | nindent 8 }}
       {{- end }}
 {{- end }}

@@ -42,9 +42,7 @@ async fn a_secured_release_scales_heals_and_is_restored() -> Result<()> {
     for number in 0..sized(1, 9) {
         release.replace_disk(number % MEMBERS_MAX).await?;
     }
-    for number in [2, 1] {
-        release.remove(number).await?;
-    }
+    release.keep_first().await?;
     release.upgrade(&values("replicas=1")).await?;
     // The volumes of the removed members still exist.
     release.upgrade(&values("replicas=3")).await?;
@@ -310,18 +308,14 @@ impl Release {
     }
 
     /// A removed member must stay alive, because a restart would add it again.
-    async fn remove(&self, number: usize) -> Result<()> {
-        let name = format!("quorate-{number}");
-        let remove = async || {
-            let result = self.exec(0, &format!("quorate member remove --name {name} --user=root:secret"));
-            let is_listed = self.voters().await?.iter().any(|row| row.contains(name.as_str()));
-            if is_listed { result.map(|_| false) } else { Ok(true) }
-        };
-        eventually("the member is removed", remove).await?;
-        let [_, live, ready] = &self.pods[number].checks[..] else { bail!("the pod needs three probes") };
-        let member = &self.cluster.members[number];
-        eventually("the pod is not ready", async || Ok(ready.run(member).is_err())).await?;
-        eventually("the pod is alive", async || live.run(member)).await
+    async fn keep_first(&self) -> Result<()> {
+        self.quorate(0, "member keep quorate-0 --user=root:secret").await?;
+        for (member, pod) in self.cluster.members.iter().zip(&self.pods).skip(1) {
+            let [_, live, ready] = &pod.checks[..] else { bail!("the pod needs three probes") };
+            eventually("the pod is not ready", async || Ok(ready.run(member).is_err())).await?;
+            eventually("the pod is alive", async || live.run(member)).await?;
+        }
+        Ok(())
     }
 
     /// Waits until the port for Prometheus reports that the backup has all changes so far.
