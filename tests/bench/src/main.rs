@@ -15,6 +15,7 @@ mod page;
 mod report;
 mod secure;
 mod speed;
+mod switch;
 mod v2;
 mod zookeeper;
 
@@ -111,6 +112,8 @@ enum Other {
     Fairness(fairness::Options),
     /// Measure the reads of the web console with a million keys, alone and beside puts.
     Console,
+    /// Measure the pause of a switch from etcd with 1 GB, with and without a shadow, and of the way back.
+    Switch,
     /// Run the same Python program against ZooKeeper and Quorate. Needs Java, Python and Debian's packages.
     Zookeeper,
 }
@@ -186,6 +189,7 @@ async fn main() -> Result<()> {
         Some(Other::Maintenance(options)) => maintenance::run(options).await,
         Some(Other::Fairness(options)) => fairness::run(options).await,
         Some(Other::Console) => console::run().await,
+        Some(Other::Switch) => switch::run().await,
         Some(Other::Zookeeper) => zookeeper::run().await,
     }
 }
