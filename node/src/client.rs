@@ -130,6 +130,10 @@ impl Settings {
 pub struct Token(Arc<Mutex<Option<AsciiMetadataValue>>>);
 
 impl Token {
+    fn clear(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
     fn set(&self, token: AsciiMetadataValue) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(token);
     }
@@ -234,6 +238,8 @@ impl Client {
     async fn ensure_token(&self, channel: &Channel) -> Result<bool, Status> {
         let Members { login, token, has_token, .. } = &*self.0;
         let Some(login) = login.as_ref().filter(|_| !has_token.get()) else { return Ok(false) };
+        // etcd 3.4 rejects even a login that carries an expired token.
+        token.clear();
         let mut members = AuthClient::new(channel.clone());
         let late = |_| Err(Status::unavailable("no answer in time"));
         match timeout(ANSWER_LIMIT, members.authenticate(login.clone())).await.unwrap_or_else(late) {

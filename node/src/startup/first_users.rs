@@ -1,15 +1,27 @@
 //! `--users-file`: a member whose cluster has no authentication enables it before it serves a client. Otherwise, a
 //! cluster that has lost all its disks would come back open to everybody.
 
-use crate::{accounts::Accounts, actors::MemberHandle, random};
+use crate::{
+    accounts::{Accounts, User},
+    actors::MemberHandle,
+    random,
+};
 use anyhow::{Context as _, Result, anyhow};
-use quorate_core::{command::Command, kv::auth::AuthChange, types::timeline::Timeline};
+use quorate_core::{
+    command::Command,
+    kv::auth::{Auth, AuthChange, Permission},
+    types::timeline::Timeline,
+};
 use quorate_web::{
     TOKEN_KEY_BYTES,
     backend::{Backend as _, Context},
     grpc::auth::permission,
 };
-use std::{path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    time::Duration,
+};
 use tokio::{task::spawn_blocking, time::sleep};
 
 const PAUSE: Duration = Duration::from_millis(200);
@@ -18,56 +30,92 @@ pub(super) fn read(file: &Path) -> Result<Accounts> {
     Accounts::read(file).with_context(|| format!("cannot use --users-file {}", file.display()))
 }
 
-/// Returns once this member has authentication enabled. Several members may do this at the same time: each change
-/// can be repeated, and those that follow the first `Enable` are denied.
+/// Returns once this member has authentication enabled. Several members may do this at the same time: each takes the
+/// next step from its current state, and steps that follow the first `Enable` are denied.
 pub(super) async fn create(backend: &MemberHandle, file: &Path, bcrypt_cost: u32) -> Result<()> {
-    let is_enabled = || backend.current().auth().is_enabled();
-    if is_enabled() {
+    if backend.current().auth().is_enabled() {
         return Ok(());
     }
     let accounts = read(file)?;
-    for change in spawn_blocking(move || changes(accounts, bcrypt_cost)).await?? {
-        while !is_enabled() {
-            let command = Command::Auth(change.clone());
-            let Err(error) =
-                backend.propose(command, Context::internal(None), &mut Timeline::default()).await
-            else {
-                break;
-            };
-            let view = backend.current();
-            let exists = match &change {
-                AuthChange::AddRole { name } => view.auth().roles().any(|(known, _)| known == name),
-                AuthChange::AddUser { name, .. } => view.auth().users().any(|(known, _)| known == name),
-                _ => false,
-            };
-            if exists || is_enabled() {
-                break;
+    let mut wanted = spawn_blocking(move || Wanted::of(accounts, bcrypt_cost)).await??;
+    while let Some(change) = wanted.next_change(backend.current().auth()) {
+        let command = Command::Auth(change.clone());
+        match (backend.propose(command, Context::internal(None), &mut Timeline::default()).await, change) {
+            (Ok(_), AuthChange::AddUser { name, .. } | AuthChange::ChangePassword { name, .. }) => {
+                wanted.has_new_password.insert(name);
             }
-            tracing::warn!(target: "quorate", ?error, "cannot create the users of --users-file yet; trying again");
-            sleep(PAUSE).await;
+            (Ok(_), _) => {}
+            (Err(error), _) => {
+                tracing::info!(target: "quorate", ?error, "cannot create the users of --users-file yet; trying again");
+                sleep(PAUSE).await;
+            }
         }
+    }
+    let view = backend.current();
+    let others = view.auth().users().map(|(name, _)| name).filter(|name| !wanted.users.contains_key(*name));
+    let others = Vec::from_iter(others).join(",");
+    if !others.is_empty() {
+        tracing::warn!(
+            target: "quorate", users = others,
+            "these users are not in --users-file, and anybody may have created them; check `quorate user list`"
+        );
     }
     tracing::info!(target: "quorate", "authentication is enabled, with the users of --users-file");
     Ok(())
 }
 
-fn changes(Accounts { users, roles }: Accounts, bcrypt_cost: u32) -> Result<Vec<AuthChange>> {
-    let mut changes = Vec::new();
-    for (role, permissions) in roles {
-        changes.push(AuthChange::AddRole { name: role.clone() });
-        let grant = |permission| AuthChange::GrantPermission { role: role.clone(), permission };
-        changes.extend(permissions.into_iter().filter_map(permission).map(grant));
+/// The content of the file. Without authentication, anybody may have changed its users and roles.
+struct Wanted {
+    /// The hash of the password, and the roles.
+    users: BTreeMap<String, (Option<String>, Vec<String>)>,
+    roles: BTreeMap<String, Vec<Permission>>,
+    has_new_password: BTreeSet<String>,
+}
+
+impl Wanted {
+    fn of(Accounts { users, roles }: Accounts, bcrypt_cost: u32) -> Result<Self> {
+        let user = |(name, user): (String, User)| {
+            let hash =
+                (!user.password.is_empty()).then(|| bcrypt::hash(&user.password, bcrypt_cost)).transpose();
+            Ok((name, (hash.map_err(|error| anyhow!("cannot hash a password: {error}"))?, user.roles)))
+        };
+        let roles =
+            roles.into_iter().map(|(role, all)| (role, all.into_iter().filter_map(permission).collect()));
+        let users = users.into_iter().map(user).collect::<Result<_>>()?;
+        Ok(Self { users, roles: roles.collect(), has_new_password: BTreeSet::new() })
     }
-    for (name, user) in users {
-        let password_hash = (!user.password.is_empty())
-            .then(|| bcrypt::hash(&user.password, bcrypt_cost))
-            .transpose()
-            .map_err(|error| anyhow!("cannot hash a password: {error}"))?;
-        changes.push(AuthChange::AddUser { name: name.clone(), password_hash: password_hash.clone() });
-        // Without authentication, anybody may have created a user of this name.
-        changes.push(AuthChange::ChangePassword { name: name.clone(), password_hash });
-        changes.extend(user.roles.into_iter().map(|role| AuthChange::GrantRole { user: name.clone(), role }));
+
+    /// `None` once authentication is enabled.
+    fn next_change(&self, auth: &Auth) -> Option<AuthChange> {
+        let for_role = |(role, wanted): (&String, &Vec<Permission>)| {
+            let Some(found) = auth.role(role) else {
+                return Some(AuthChange::AddRole { name: role.clone() });
+            };
+            let role = role.clone();
+            if let Some(extra) = found.iter().find(|known| !wanted.contains(known)) {
+                return Some(AuthChange::RevokePermission { role, range: extra.range.clone() });
+            }
+            let permission = wanted.iter().find(|new| !found.contains(new))?.clone();
+            Some(AuthChange::GrantPermission { role, permission })
+        };
+        let for_user = |(name, (hash, roles)): (&String, &(Option<String>, Vec<String>))| {
+            let (found, name, password_hash) = (auth.user(name), name.clone(), hash.clone());
+            let Some(found) = found else { return Some(AuthChange::AddUser { name, password_hash }) };
+            // A user without a password never gets one.
+            if found.password_hash.is_some() != hash.is_some() {
+                return Some(AuthChange::DeleteUser { name });
+            }
+            if !self.has_new_password.contains(&name) {
+                return Some(AuthChange::ChangePassword { name, password_hash });
+            }
+            if let Some(extra) = found.roles.iter().find(|role| !roles.contains(role)) {
+                return Some(AuthChange::RevokeRole { user: name, role: extra.clone() });
+            }
+            let role = roles.iter().find(|role| !found.roles.contains(*role))?.clone();
+            Some(AuthChange::GrantRole { user: name, role })
+        };
+        let enable = || AuthChange::Enable { token_key: random::<TOKEN_KEY_BYTES>().to_vec().into() };
+        let next = || self.roles.iter().find_map(for_role).or_else(|| self.users.iter().find_map(for_user));
+        (!auth.is_enabled()).then(|| next().unwrap_or_else(enable))
     }
-    changes.push(AuthChange::Enable { token_key: random::<TOKEN_KEY_BYTES>().to_vec().into() });
-    Ok(changes)
 }

@@ -1,6 +1,6 @@
 //! A shadow beside etcd: its restarts, its gaps, and differences. `cell` switches with its state.
 
-use harness::{content, files, prelude::*, shadow};
+use harness::{content, files, prelude::*, shadow, users};
 use std::fs;
 
 #[tokio::test]
@@ -35,6 +35,26 @@ async fn a_shadow_continues_after_kills_and_begins_again_after_a_gap() -> Result
     }
     shadow::wait_equal(&second, 31).await?;
     assert_eq!(report.metric("quorate_shadow_gaps_total")?, 1.0);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_shadow_logs_in_again_and_follows_changes_of_users() -> Result<()> {
+    for server in [Server::EtcdV2, Server::Etcd] {
+        let cluster = Cluster::start(server, 1, &[users::FAST_LOGINS]).await?;
+        users::add(&cluster, "ann", &[]).await?;
+        let root = cluster.with_token(&users::enable(&cluster).await?);
+        let shadow =
+            shadow::start(&cluster.members[0], &[format!("--user=root:{}", users::PASSWORD)]).await?;
+        let password = if server == Server::Etcd { "" } else { "new" }.into();
+        let change = AuthUserChangePasswordRequest { name: "ann".into(), password, ..Default::default() };
+        root.auth().user_change_password(change).await?;
+        // This ends all tokens.
+        root.auth().auth_disable(AuthDisableRequest {}).await?;
+        cluster.auth().auth_enable(AuthEnableRequest {}).await?;
+        shadow::wait_equal(&shadow, cluster.login("root", users::PASSWORD).await?.set("k", "v").await?)
+            .await?;
+    }
     Ok(())
 }
 

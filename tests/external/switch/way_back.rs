@@ -2,6 +2,11 @@
 
 use super::cell::go_back;
 use harness::{content, message::op, prelude::*};
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink},
+    process::Command,
+};
 
 /// The last leader has entries that no other member has. They are committed only if it leads again.
 #[tokio::test]
@@ -60,5 +65,30 @@ async fn a_member_goes_back_only_if_nothing_is_lost_and_can_switch_again() -> Re
         member.start().await?;
         assert_eq!(content::read(&member.client).await?, expected);
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_way_back_harms_neither_files_of_root_nor_a_running_etcd() -> Result<()> {
+    const OWNER: u32 = 1_234;
+    let mut cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+    let foreign = cluster.folder().join("foreign");
+    fs::set_permissions(cluster.folder(), fs::Permissions::from_mode(0o755))?;
+    let member = &mut cluster.members[0];
+    member.stop().await?;
+    programs::output(Command::new("chown").args(["-R", &OWNER.to_string()]).arg(&member.data_dir))?;
+    fs::write(&foreign, "of root")?;
+    symlink(&foreign, member.data_dir.join("member/snap/quorate-leaving.new"))?;
+    go_back(member, &["--etcd-version=3.7"])?;
+    assert_eq!((fs::read_to_string(&foreign)?.as_str(), foreign.metadata()?.uid()), ("of root", 0));
+    assert_eq!(member.data_dir.join("member/quorate-aside-1").metadata()?.uid(), OWNER);
+
+    // An interrupted command leaves this file.
+    fs::write(member.data_dir.join("member/quorate-leaving"), "")?;
+    member.binary = Server::Etcd.binary()?;
+    member.start().await?;
+    assert_contains(&go_back(member, &[]).expect_err("etcd runs").to_string(), &["in use by a running etcd"]);
+    member.stop().await?;
+    assert_contains(&go_back(member, &[])?, &["completed"]);
     Ok(())
 }

@@ -293,7 +293,10 @@ fn auth_change(request: &InternalRequest) -> Option<Result<AuthChange>> {
         Ok(AuthChange::AddUser { name: add.name, password_hash })
     });
     let change_password = request.user_change_password.map(|change| {
-        let password_hash = Some(password_hash(&change.hashed_password, &change.password)?);
+        // Since 3.5, etcd stores no hash for an empty password.
+        let has_password = !(change.hashed_password.is_empty() && change.password.is_empty());
+        let password_hash =
+            has_password.then(|| password_hash(&change.hashed_password, &change.password)).transpose()?;
         Ok(AuthChange::ChangePassword { name: change.name, password_hash })
     });
     let grant_permission = request.role_grant_permission.map(|grant| {

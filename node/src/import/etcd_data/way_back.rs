@@ -26,6 +26,10 @@ use crate::{
     },
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use nix::{
+    fcntl::FlockArg,
+    unistd::{Gid, Uid, geteuid, setgid, setgroups, setuid},
+};
 use quorate_config::memory::MemoryBudget;
 use quorate_core::{
     command::{Alarm, LeaseGrant},
@@ -41,7 +45,7 @@ use quorate_web::proto::etcdserverpb::{self as pb, request_op::Request};
 use std::{
     fs::{self, File},
     io::{self, Write as _},
-    os::unix::fs::{MetadataExt as _, chown},
+    os::unix::fs::{MetadataExt as _, fchown},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -88,19 +92,23 @@ pub struct WentBack {
 
 impl WayBack<'_> {
     /// Writes the files of etcd, and moves those of Quorate aside. Returns `None` if it has only completed an
-    /// interrupted call. At any moment, either Quorate or etcd can start on the directory, with all data.
+    /// interrupted call. At any moment, either Quorate or etcd can start on the directory, with all data. A process of
+    /// root continues as the owner of the log.
     ///
     /// # Errors
     /// The member runs, its data cannot be converted, or the disk fails. The text has the next step.
     pub fn go(&self) -> Result<Option<WentBack>> {
         let places = Places::of(self.root, self.wal);
         let marker = places.member.join(LEAVING);
+        become_owner(&places)?;
         if data_dir::has_log_of_etcd(&places.log) {
             ensure!(
                 exists(&marker)?,
                 "{} has the data of etcd already; start etcd on it",
                 self.root.display()
             );
+            // A running etcd needs its spare log file, which looks like one of Quorate.
+            let _lock = places.lock(FlockArg::LockExclusiveNonblock)?;
             return move_aside(&places).map(|()| None);
         }
         ensure!(
@@ -111,9 +119,7 @@ impl WayBack<'_> {
         let versions = self.versions(&places)?;
         // Its lock keeps the member from starting.
         let directory = DataDir::open_copy(self.root, self.wal, self.encryption_key_file)?;
-        let went_back = self.convert(&directory, &places, versions)?;
-        move_aside(&places)?;
-        Ok(Some(went_back))
+        self.convert(&directory, &places, versions).map(Some)
     }
 
     fn versions(&self, places: &Places) -> Result<Versions> {
@@ -170,8 +176,10 @@ impl WayBack<'_> {
         let name = format!("{:016x}-{:016x}.snap", snapshot.last.term.0, snapshot.last.index.0);
         write_file(places, &places.snap.join(name), |file| file.write_all(&snapshot.encode()))?;
         write_file(places, &places.member.join(LEAVING), |_| Ok(()))?;
+        let _lock = places.lock(FlockArg::LockExclusiveNonblock)?;
         // From here on, etcd starts on the directory, and Quorate does not.
         write_file(places, &places.log.join(FIRST_LOG), |file| file.write_all(&log_file))?;
+        move_aside(places)?;
         Ok(WentBack {
             identity: log.identity.clone(),
             term: log.term,
@@ -179,6 +187,23 @@ impl WayBack<'_> {
             cluster_version,
         })
     }
+}
+
+/// The user of the member controls all names in its directories. With links, it could turn the work of root against
+/// other files.
+fn become_owner(places: &Places) -> Result<()> {
+    let segments = wal::list(&places.log).map(|found| found.segments).unwrap_or_default();
+    let log = segments.into_iter().map(|(_, path)| path).chain(data_dir::logs_of_etcd(&places.log)).next();
+    let Some(log) = log.filter(|_| geteuid().is_root()) else { return Ok(()) };
+    let owner = fs::symlink_metadata(&log).with_context(|| format!("cannot read {}", log.display()))?;
+    let (user, group) = (Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid()));
+    if user.is_root() {
+        return Ok(());
+    }
+    let changed = setgroups(&[group]).and_then(|()| setgid(group)).and_then(|()| setuid(user));
+    changed.with_context(|| {
+        format!("cannot become the user {user}, which owns {}; run this command as that user", log.display())
+    })
 }
 
 /// Returns the changes of leases.
@@ -294,10 +319,12 @@ fn write_database(view: &View<FjallReader>, versions: Versions, places: &Places)
 fn write_file(places: &Places, path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<()> {
     let unfinished = path.with_file_name(format!("{LEAVING}.new"));
     let write = || {
-        let (mut file, model) = (File::create(&unfinished)?, fs::metadata(&places.member)?);
+        // The name may be left from an interruption, or be a link.
+        let _ = fs::remove_file(&unfinished);
+        let (mut file, model) = (File::create_new(&unfinished)?, fs::metadata(&places.member)?);
         fill(&mut file)?;
         // Only root may give a file away.
-        let _ = chown(&unfinished, Some(model.uid()), Some(model.gid()));
+        let _ = fchown(&file, Some(model.uid()), Some(model.gid()));
         file.sync_all()?;
         durable::rename(&unfinished, path)
     };
