@@ -172,7 +172,10 @@ impl Life {
         member.start().await?;
         assert_eq!(Model::read(&member.client).await?, self.model, "after the migration");
         self.cluster.server = Server::Quorate;
-        self.start_backup().await
+        // The switch has given the cluster a lineage.
+        self.start_backup().await?;
+        let accept = self.backup.wait_refused("backup of another cluster").await?;
+        self.backup.start(&self.cluster, &[&accept, ROOT, NO_VERIFICATION])
     }
 
     /// Restores one of the moments, and forgets it.
