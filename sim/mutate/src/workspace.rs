@@ -102,9 +102,18 @@ impl Workspace {
     }
 }
 
-/// Builds the simulator with the switches of all hand-written mutants, and returns its path.
+/// Builds the simulator with the switches of all hand-written mutants, and returns its path. With the variable
+/// `MUTATE_FEW_SEEDS`, it builds in less than half the time, and runs a third as fast.
 pub fn build_with_mutants(root: &Path) -> Result<PathBuf, String> {
-    Ok(build(root, "planted", "sim", &with_mutants(root)?)?.join("sim"))
+    let mut files = with_mutants(root)?;
+    if std::env::var_os("MUTATE_FEW_SEEDS").is_some() {
+        files.entry("Cargo.toml".into()).and_modify(|text| {
+            for package in ["quorate-core", "quorate-testkit", "sim"] {
+                *text = text.replace(&format!("\n{package}.opt-level = \"s\""), "");
+            }
+        });
+    }
+    Ok(build(root, "planted", "sim", &files)?.join("sim"))
 }
 
 /// Builds `quorate` with these switches. Returns a folder with a script for each mutant, which runs the program
