@@ -2,7 +2,7 @@
 
 use crate::{member::Member, process::Process, programs, wait::eventually};
 use anyhow::{Context as _, Result};
-use std::{path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 /// The message of a member that has started with the state of a shadow.
 pub const TOOK_OVER: &str = "took over the state of the shadow";
@@ -11,6 +11,19 @@ pub const TOOK_OVER: &str = "took over the state of the shadow";
 pub async fn start(member: &Member, flags: &[String]) -> Result<Process> {
     let shadow = spawn(&programs::quorate()?, member, flags)?;
     shadow.wait_logged(&["following member"]).await?;
+    // Beside other tests, the lowest priority would leave it no time to answer a starting member.
+    let threads =
+        fs::read_dir(format!("/proc/{}/task", shadow.pid()?))?.flatten().map(|thread| thread.file_name());
+    let changed = Command::new("renice")
+        .args(["--priority", "0", "--pid"])
+        .args(threads)
+        .env("LC_ALL", "C")
+        .output()?;
+    let changed = String::from_utf8(changed.stdout)?;
+    anyhow::ensure!(
+        changed.lines().all(|line| line.contains("old priority 19")),
+        "a thread has a higher priority: {changed}"
+    );
     Ok(shadow)
 }
 

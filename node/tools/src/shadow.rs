@@ -38,6 +38,7 @@ use tokio::time::{sleep, timeout};
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two syncs of the state, and two measurements of disk and memory.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+const STOP_INTERVAL: Duration = Duration::from_millis(50);
 const PRINT_INTERVAL: Duration = Duration::from_secs(60);
 /// The time until the first comparison. It doubles up to `--compare-every`.
 const FIRST_COMPARISON: Duration = Duration::from_secs(60);
@@ -106,27 +107,30 @@ async fn follow(client: &Client, options: &Options) -> Outcome {
         print_line(format_args!("the report is at http://{address}/"))?;
     }
     print_line(LIMITS)?;
-    let end = options.duration.map(|duration| Instant::now() + duration);
-    let mut session =
-        Session { client, options, directory, shadow, report, end, known: LogId::default(), trouble: None };
+    let started = Instant::now();
+    let mut session = Session {
+        client,
+        options,
+        directory,
+        shadow,
+        report,
+        started,
+        known: LogId::default(),
+        trouble: None,
+    };
     session.update(|_| {});
-    let mut retry = STATUS_INTERVAL;
-    while session.difference().is_none() {
-        let comparisons = session.shadow.record().run.as_ref().map_or(0, |run| run.comparisons);
-        match session.follow().await {
-            Ok(()) => break,
-            Err(error) if error.is::<Gap>() => {
-                if session.shadow.record().run.as_ref().is_some_and(|run| run.comparisons > comparisons) {
-                    retry = STATUS_INTERVAL;
-                }
-                print_line(format_args!("gap: {error:#}. The shadow begins again with a new snapshot"))?;
-                session.shadow.give_up()?;
-                session.update(|_| {});
-                session.back_off(&mut retry).await;
-            }
-            Err(error) => return Err(error),
+    // The starting member has the ports of etcd and does not answer yet, so a request must not delay it.
+    let directory = session.directory.clone();
+    let asked_to_stop = async {
+        while !Shadow::is_asked_to_stop(&directory) {
+            sleep(STOP_INTERVAL).await;
         }
+    };
+    tokio::select! {
+        followed = Box::pin(session.follow_through_gaps()) => followed?,
+        () = asked_to_stop => {}
     }
+    session.shadow.save()?;
     session.finish().await
 }
 
@@ -144,7 +148,7 @@ struct Session<'a> {
     directory: PathBuf,
     shadow: Shadow,
     report: Arc<Mutex<Report>>,
-    end: Option<Instant>,
+    started: Instant,
     /// The last entry that etcd has reported as applied.
     known: LogId,
     /// The last reason why etcd did not answer, until it does again.
@@ -157,7 +161,27 @@ impl<'a> Session<'a> {
     }
 
     fn is_due(&self) -> bool {
-        self.end.is_some_and(|end| Instant::now() >= end)
+        self.options.duration.is_some_and(|duration| self.started.elapsed() >= duration)
+    }
+
+    async fn follow_through_gaps(&mut self) -> Result<()> {
+        let comparisons = |shadow: &Shadow| shadow.record().run.as_ref().map_or(0, |run| run.comparisons);
+        let mut retry = STATUS_INTERVAL;
+        while self.difference().is_none() {
+            let before = comparisons(&self.shadow);
+            let gap = match self.follow().await {
+                Err(error) if error.is::<Gap>() => error,
+                ended => return ended,
+            };
+            if comparisons(&self.shadow) > before {
+                retry = STATUS_INTERVAL;
+            }
+            print_line(format_args!("gap: {gap:#}. The shadow begins again with a new snapshot"))?;
+            self.shadow.give_up()?;
+            self.update(|_| {});
+            back_off(&mut retry).await;
+        }
+        Ok(())
     }
 
     /// Follows one run until the end, a difference or a gap.
@@ -168,10 +192,8 @@ impl<'a> Session<'a> {
         while self.shadow.applied().is_none() {
             if self.download(&identity).await? {
                 self.shadow.begin()?;
-            } else if self.shadow.is_asked_to_stop() {
-                return Ok(());
             } else {
-                self.back_off(&mut retry).await;
+                back_off(&mut retry).await;
             }
         }
         let applied = self.shadow.applied().unwrap_or_default();
@@ -182,7 +204,7 @@ impl<'a> Session<'a> {
         let mut interval = FIRST_COMPARISON.min(self.options.compare_every);
         let [mut ask, mut save] = [Instant::now(); 2];
         let (mut compare, mut print) = (ask + interval, ask + PRINT_INTERVAL);
-        while !self.shadow.is_asked_to_stop() {
+        while !Shadow::is_asked_to_stop(&self.directory) {
             self.shadow.advance(self.known)?;
             if has_come(&mut ask, STATUS_INTERVAL) {
                 self.require_space(0)?;
@@ -212,15 +234,7 @@ impl<'a> Session<'a> {
             (interval, retry) = ((2 * interval).min(self.options.compare_every), STATUS_INTERVAL);
             compare = Instant::now() + interval;
         }
-        self.shadow.save()
-    }
-
-    async fn back_off(&self, retry: &mut Duration) {
-        let end = Instant::now() + *retry;
-        while Instant::now() < end && !self.shadow.is_asked_to_stop() {
-            sleep(STATUS_INTERVAL / 10).await;
-        }
-        *retry = (2 * *retry).min(RETRY_MAX);
+        Ok(())
     }
 
     /// Asks the endpoints for their status. Returns the member whose files the shadow reads, if it answers.
@@ -279,8 +293,9 @@ impl<'a> Session<'a> {
         // A shadow that has never worked has wrong flags, most likely.
         let record = self.shadow.record();
         let is_new = record.run.is_none() && record.gaps == 0;
-        let is_late = self.end.is_some_and(|end| end.elapsed() > client.settings().patience);
-        ensure!(!(is_new || is_late), "the shadow stops, because etcd sends no snapshot");
+        let due = if is_new { Some(Duration::ZERO) } else { self.options.duration };
+        let is_late = due.is_some_and(|due| self.started.elapsed() > due + client.settings().patience);
+        ensure!(!is_late, "the shadow stops, because etcd sends no snapshot");
         Ok(false)
     }
 
@@ -333,7 +348,7 @@ impl<'a> Session<'a> {
     }
 
     async fn finish(self) -> Outcome {
-        if self.shadow.is_asked_to_stop() {
+        if Shadow::is_asked_to_stop(&self.directory) {
             print_line("the shadow ends, because Quorate starts in the place of etcd")?;
         } else {
             self.measure().await;
@@ -345,11 +360,16 @@ impl<'a> Session<'a> {
             self.directory.display()
         ))?;
         // Monitoring must see the difference.
-        while self.options.listen.is_some() && !self.is_due() && !self.shadow.is_asked_to_stop() {
+        while self.options.listen.is_some() && !self.is_due() && !Shadow::is_asked_to_stop(&self.directory) {
             sleep(STATUS_INTERVAL).await;
         }
         Ok(ExitCode::FAILURE)
     }
+}
+
+async fn back_off(retry: &mut Duration) {
+    sleep(*retry).await;
+    *retry = (2 * *retry).min(RETRY_MAX);
 }
 
 /// Whether it is time for a regular task. If so, `at` becomes the next time.

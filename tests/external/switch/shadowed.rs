@@ -104,7 +104,9 @@ async fn a_shadow_changes_no_file_of_others_and_reports_a_wrong_member() -> Resu
         (format!("--endpoints={}", other.address), "correct --endpoints"),
         (format!("--shadow-dir={}", member.data_dir.display()), "has other files"),
     ] {
-        shadow::spawn(&programs::quorate()?, member, &[flag])?.wait_failure(&[reason]).await?;
+        shadow::spawn(&programs::quorate()?, member, &[flag, "--patience=1".into()])?
+            .wait_failure(&[reason])
+            .await?;
     }
     assert_eq!(files::fingerprint(&member.data_dir)?, before);
     Ok(())

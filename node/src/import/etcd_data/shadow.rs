@@ -167,10 +167,10 @@ impl Shadow {
         (disk_bytes(&self.directory.states().path(IMPORTED_STATE)), disk_bytes(&self.places.database()))
     }
 
-    /// Whether a member of Quorate wants to take the state over.
+    /// Whether a member of Quorate wants to take over the state in this directory.
     #[must_use]
-    pub fn is_asked_to_stop(&self) -> bool {
-        self.directory.root().join(STOP).exists()
+    pub fn is_asked_to_stop(directory: &Path) -> bool {
+        directory.join(STOP).exists()
     }
 
     /// The member of etcd.
@@ -342,8 +342,10 @@ impl Shadow {
         loop {
             match Self::open(path, places.clone(), flags) {
                 Err(error)
-                    if matches!(error.downcast_ref(), Some(StorageError::Locked { .. }))
-                        && Instant::now() < end =>
+                    if matches!(
+                        error.downcast_ref(),
+                        Some(StorageError::Locked { .. } | StorageError::WalLocked(_))
+                    ) && Instant::now() < end =>
                 {
                     fs::write(path.join(STOP), []).context("cannot ask the shadow to stop")?;
                     thread::sleep(PAUSE / 4);
