@@ -98,8 +98,8 @@ async fn a_shadow_reports_a_planted_bug_in_transactions() -> Result<()> {
     let mut shadow =
         shadow::spawn(&Path::new(members.trim()).join("CompareValueByPrefix"), &cluster.members[0], &[])?;
     shadow::wait_equal(&shadow, cluster.set("owner", "anna").await?).await?;
-    let compare = vec![message::compare("owner", CompareResult::Equal, TargetUnion::Value("ann".into()))];
-    let [success, failure] = ["yes", "no"].map(|value| vec![op(message::put("is-owner", value))]);
+    let compare = vec![message::compare("owner", CompareResult::Greater, TargetUnion::Value("ann".into()))];
+    let [success, failure] = ["yes", "no"].map(|value| vec![op(message::put("is-later", value))]);
     cluster.txn(TxnRequest { compare, success, failure }).await?;
-    shadow.wait_failure(&["at revision 3, the key \"is-owner\" has another value"]).await.map(drop)
+    shadow.wait_failure(&["at revision 3, the key \"is-later\" has another value"]).await.map(drop)
 }
