@@ -14,12 +14,13 @@ use crate::campaign::progress::{Campaign, Merged, Progress};
 use crate::campaign::shrink::shrink;
 use crate::campaign::totals::Totals;
 use crate::engine::jobs::{find_first, run_each};
-use crate::engine::run::run;
-use crate::engine::simulation::Outcomes;
+use crate::engine::verdict::{CLEAN, UNDECIDED, VIOLATION};
 use crate::explore;
 use crate::faults::nemesis;
 use crate::faults::schedule::Schedule;
 use crate::report::Report;
+use crate::run::run;
+use crate::run::simulation::Outcomes;
 use anstream::{eprintln, print, println};
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -30,11 +31,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub const CLEAN: u8 = 0;
-pub const VIOLATION: u8 = 1;
 const USAGE: u8 = 2;
-/// No violation was found, but a shard is missing or a scope is too large.
-pub const UNDECIDED: u8 = 3;
 /// A campaign that is killed loses the results of at most this much time.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -58,7 +55,11 @@ fn execute(arguments: &Arguments, mutants: Option<&Mutants>) -> Result<u8, Strin
         return find_all(mutants()?, names, arguments);
     }
     if let Some(scope) = &arguments.explore {
-        return if scope == "mutants" { explore::find_mutants(mutants()?) } else { explore::explore(scope) };
+        return if scope == "mutants" {
+            explore::find_mutants(|name| mutants()?.plant(name))
+        } else {
+            explore::explore(scope)
+        };
     }
     if let Some(seeds) = &arguments.seeds {
         return run_many(seeds, arguments);

@@ -1,22 +1,27 @@
 //! Simulated clients, and the handlers of `web` that serve them.
+//!
+//! Clients know no check or fault. They emit a [`event::ClientEvent`] for everything that they send and see.
 
+pub mod accounts;
 pub mod backend;
 pub mod bulk;
 pub mod calls;
 pub mod compactions;
 pub mod convert;
 pub mod effect;
+pub mod event;
 pub mod frontend;
 pub mod handlers;
 pub mod hub;
 pub mod lock_calls;
 pub mod locks;
-pub mod mix;
+pub mod operators;
 pub mod requests;
 pub mod responses;
 pub mod rpc;
 pub mod script;
 pub mod sessions;
+pub mod timer;
 pub mod tokens;
 pub mod v2;
 pub mod v2_frontend;

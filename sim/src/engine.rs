@@ -1,17 +1,17 @@
-//! The engine: the tasks and nodes of madsim, events, seeded randomness, and the phases of a run.
+//! The engine: the tasks and nodes of madsim, seeded randomness, the network, and the results of a run.
 
+pub mod checker;
 pub mod clock;
-pub mod event;
+pub mod counters;
+pub mod hash;
 pub mod jobs;
 pub mod listed;
 pub mod network;
 pub mod nodes;
-pub mod parameters;
-pub mod phases;
 pub mod randomness;
-pub mod run;
-pub mod simulation;
+pub mod situations;
+pub mod subject;
 pub mod tasks;
-pub mod trace;
+pub mod text;
+pub mod verdict;
 pub mod wire;
-pub mod world;

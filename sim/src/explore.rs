@@ -17,7 +17,7 @@ use self::host::Output;
 use self::scope::{Scope, bounds_of};
 use self::search::{Move, Search};
 use self::states::Stop;
-use crate::campaign::{CLEAN, UNDECIDED, VIOLATION};
+use crate::engine::verdict::{CLEAN, UNDECIDED, VIOLATION};
 use anstream::println;
 use std::time::Instant;
 

@@ -1,16 +1,20 @@
 //! Simulates whole clusters: the production actors on virtual time, with faults, and with checks after every
 //! step.
 //!
-//! - `engine`: the tasks and nodes of madsim, seeded randomness, the network, and the phases of a run
-//! - `member`: hosts that run the production actors on simulated disks
-//! - `clients`: the workload, and the sessions and watches of clients
-//! - `faults`: the schedule of a seed, and the injection of its faults
-//! - `checks`: invariants after every step, and the history of a run against the committed log
+//! Each folder imports only those below it in this list. `checks` and `faults` do not import each other.
+//!
 //! - `campaign`: the command line, many seeds in parallel, mutants, shrinking, and exports
-//! - `site`: the second part of each run, with several clusters, old disks and backups
-//! - `explore`: every state of three consensus actors within a small scope
-//! - `recording`: the events of a run in words, on request
 //! - `report`: the explanation of a run from its recording, as text and as a page
+//! - `explore`: every state of three consensus actors within a small scope
+//! - `run`: connects the parts below, and leads them through the phases of a run
+//! - `site`: the second part of each run, with several clusters, old disks and backups
+//! - `checks`: read the events of members and clients, and report violations
+//! - `faults`: read the events of members, and return actions
+//! - `clients`: the workload, and the handlers of `web` that serve it
+//! - `member`: hosts that run the production actors on simulated disks, and emit events
+//! - `setting`: the parameters and phases of a run
+//! - `recording`: the events of a run in words, on request
+//! - `engine`: the tasks and nodes of madsim, seeded randomness, the network, and the verdict
 
 // `clippy.toml` has rules for hosts, so it applies only to `member`, and not to tests.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -34,9 +38,13 @@ mod member;
 mod recording;
 #[cfg(madsim)]
 mod report;
+#[cfg(madsim)]
+mod run;
 #[cfg(all(test, madsim))]
 #[path = "../../core/tests/support/seeds.rs"]
 mod seeds;
+#[cfg(madsim)]
+mod setting;
 #[cfg(madsim)]
 mod site;
 #[cfg(all(test, madsim))]

@@ -3,19 +3,19 @@
 //! A run is recorded only on request. Recording reads the world and never changes it, so a recorded run has
 //! the same trace hash. In all texts, members have the names that the actors use: `n1`, `n2` and so on.
 
-mod contents;
-mod faults;
-mod members;
+pub mod contents;
+pub mod members;
 mod messages;
-mod operations;
-pub mod subject;
-pub mod text;
+pub mod operations;
+pub mod trace;
 pub mod words;
 
 use crate::engine::clock::Nanos;
+use crate::engine::subject::Subject;
+use crate::engine::text::Text;
 use contents::Contents;
+pub(crate) use members::Sample;
 use members::Tracker;
-pub(crate) use members::{Observer, Sample};
 use quorate_checker::history::OpId;
 use quorate_core::consensus::Envelope;
 use quorate_core::kv::auth::UserId;
@@ -24,8 +24,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     mem::{Discriminant, discriminant},
 };
-use subject::Subject;
-use text::Text;
 
 /// Of a run with more notes, the older half is dropped. A usual run has about 50,000.
 const NOTES_MAX: usize = 1_000_000;
@@ -41,16 +39,16 @@ pub struct Recording {
     /// The inputs of the turn in progress. They explain an assertion that ends the run.
     pub turn: Option<Text>,
     /// For each recent applied index, the first member that published it, and the contents of its state.
-    contents: BTreeMap<u64, (usize, Contents)>,
+    pub contents: BTreeMap<u64, (usize, Contents)>,
     /// Every user that ever existed.
-    users: BTreeMap<UserId, Text>,
+    pub users: BTreeMap<UserId, Text>,
     /// The request of each operation.
     pub calls: BTreeMap<OpId, Text>,
     /// Each message, and the place of its note.
     sent: Vec<(Envelope, usize)>,
     /// The index and the term of every entry that any member has had.
-    entries: BTreeSet<(u64, u64)>,
-    trackers: Vec<Tracker>,
+    pub entries: BTreeSet<(u64, u64)>,
+    pub trackers: Vec<Tracker>,
 }
 
 /// An event. Reports show its words, but read only its kind, subjects and causes.

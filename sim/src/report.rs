@@ -8,14 +8,15 @@ mod terminal;
 mod timeline;
 
 use crate::checks::history::check_history;
-use crate::checks::invariants::{Checker, Violation};
+use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::parameters::Parameters;
-use crate::engine::run::run;
-use crate::engine::simulation::Outcomes;
-use crate::engine::trace::SharedTraceLog;
+use crate::engine::verdict::Violation;
 use crate::faults::schedule::Schedule;
+use crate::recording::trace::SharedTraceLog;
 use crate::recording::{Note, Recording, words};
+use crate::run::run;
+use crate::run::simulation::Outcomes;
+use crate::setting::parameters::Parameters;
 use odds::Odds;
 use selection::Selection;
 use std::sync::{Arc, PoisonError};
@@ -125,7 +126,7 @@ fn passed(outcomes: &Outcomes) -> (String, String, String) {
 }
 
 fn setting(schedule: &Schedule) -> String {
-    let Parameters { heartbeat, election, member, .. } = Parameters::draw(schedule);
+    let Parameters { heartbeat, election, member, .. } = schedule.parameters();
     let quota = member.quota_bytes.map_or_else(String::new, |bytes| format!(", quota {bytes} bytes"));
     format!(
         "Seed {}: {} members, heartbeat {} ms, election timeout {} ms, retention {:?}{quota}",

@@ -10,8 +10,9 @@ mod machine;
 mod process;
 mod stories;
 
-use crate::checks::invariants::{Checker, Violation};
+use crate::engine::checker::Checker;
 use crate::engine::randomness::{Purpose, Rng};
+use crate::engine::verdict::Violation;
 use bucket::Bucket;
 use links::Links;
 use machine::{Disk, Flags, Machine, Run};

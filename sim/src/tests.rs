@@ -2,16 +2,29 @@
 
 use crate::campaign::{regressions::saved, shrink::neighbour};
 use crate::checks::history::check_history;
-use crate::checks::invariants::Checker;
-use crate::checks::situations::Situation;
-use crate::clients::mix::Mix;
-use crate::engine::parameters::Parameters;
-use crate::engine::run::run;
-use crate::engine::simulation::Outcomes;
-use crate::engine::trace::SharedTraceLog;
+use crate::clients::script;
+use crate::engine::checker::Checker;
+use crate::engine::counters::FaultClass;
+use crate::engine::situations::Situation;
 use crate::faults::nemesis;
-use crate::faults::schedule::{Arrival, Change, Directory, Fault, FaultClass, Schedule, ScheduledFault};
+use crate::faults::{
+    AutoJoin, ClockStep, Inspect, JournalRot, Kill, LeaseDrift, LoseStates, ReadError, Reconfigure, RowRot,
+    Shortage, Wipe,
+};
+use crate::faults::{
+    Fault,
+    auto_join::Arrival,
+    directories::Directory,
+    operator::Change,
+    schedule::{Schedule, ScheduledFault},
+};
+use crate::faults::{Mislay, Symmetric};
+use crate::recording::trace::SharedTraceLog;
+use crate::run::run;
+use crate::run::simulation::Outcomes;
 use crate::seeds::seeds;
+use crate::setting::mix::Mix;
+use crate::setting::parameters::Parameters;
 use quorate_checker::history::{Outcome, Record, Refused};
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 
@@ -35,7 +48,7 @@ fn quiet(faults: Vec<ScheduledFault>) -> impl Iterator<Item = Schedule> {
 /// A run in which no priority moves the leadership, and no quota or stall delays the clients.
 fn plain(faults: Vec<ScheduledFault>) -> Schedule {
     let is_plain = |schedule: &Schedule| {
-        let parameters = Parameters::draw(schedule);
+        let parameters = schedule.parameters();
         parameters.priorities.is_empty()
             && parameters.member.quota_bytes.is_none()
             && parameters.apply_stall == 0
@@ -98,7 +111,7 @@ fn replayed_client_steps_give_the_same_log() {
         let schedule = nemesis::schedule(*seed);
         let log = SharedTraceLog::default();
         let drawn = run(&schedule, None, Some(Arc::clone(&log)));
-        let steps = std::mem::take(&mut log.lock().expect("the run is over").steps);
+        let steps = script::recorded(&log);
         let replayed = pass(&Schedule { scripted: true, steps, ..schedule });
         replayed.recorded.witness.entries == drawn.recorded.witness.entries
     };
@@ -122,9 +135,10 @@ fn saved_regressions_find_no_violation() {
 /// clock or after the last election.
 #[test]
 fn leases_expire_in_time_despite_drift_and_new_leaders() {
-    let drift = at_ms(0, Fault::LeaseDrift { ppm: 100_000, ms: 20_000 });
-    let kills = (1..9)
-        .map(|at| at_ms(2_000 * at, Fault::Kill { member: at as usize % 3, down_ms: 500, at_write: false }));
+    let drift = at_ms(0, Fault::LeaseDrift(LeaseDrift { ppm: 100_000, ms: 20_000 }));
+    let kills = (1..9).map(|at| {
+        at_ms(2_000 * at, Fault::Kill(Kill { member: at as usize % 3, down_ms: 500, at_write: false }))
+    });
     let faults: Vec<ScheduledFault> = std::iter::once(drift).chain(kills).collect();
     check_matter(quiet(faults), &[FaultClass::LeaseDrift]);
 }
@@ -132,7 +146,9 @@ fn leases_expire_in_time_despite_drift_and_new_leaders() {
 #[test]
 fn jumps_of_the_wall_clock_change_nothing_under_one_leader() {
     let steps = |wall_ms| {
-        (0..24).map(move |at| at_ms(3_000 + 700 * at, Fault::ClockStep { member: at as usize % 3, wall_ms }))
+        (0..24).map(move |at| {
+            at_ms(3_000 + 700 * at, Fault::ClockStep(ClockStep { member: at as usize % 3, wall_ms }))
+        })
     };
     let [still, jumping] = [0, 3_600_000].map(|wall_ms| pass(&plain(steps(wall_ms).collect())));
     assert_eq!(still.hash, jumping.hash);
@@ -140,7 +156,7 @@ fn jumps_of_the_wall_clock_change_nothing_under_one_leader() {
 
 #[test]
 fn a_wiped_member_is_rejected_while_others_serve() {
-    let faults = vec![at_ms(9_000, Fault::Wipe { member: 1, down_ms: 500 })];
+    let faults = vec![at_ms(9_000, Fault::Wipe(Wipe { member: 1, down_ms: 500 }))];
     check_matter(quiet(faults), &[FaultClass::Wipe]);
 }
 
@@ -170,10 +186,10 @@ fn a_history_has_locks_and_events_and_needs_its_whole_log() {
 fn a_partition_of_a_dead_member_does_not_matter() {
     let side = 0b001;
     let faults = vec![
-        at_ms(5_000, Fault::Kill { member: 0, down_ms: 8_000, at_write: false }),
+        at_ms(5_000, Fault::Kill(Kill { member: 0, down_ms: 8_000, at_write: false })),
         // The partition begins so long after the kill that no message to the member is in flight, and ends
         // before the member restarts.
-        at_ms(9_000, Fault::Symmetric { side, ms: 1_000 }),
+        at_ms(9_000, Fault::Symmetric(Symmetric { side, ms: 1_000 })),
     ];
     let outcomes = pass(&plain(faults));
     assert_eq!(outcomes.fault_counters.fired.get(&FaultClass::Symmetric), Some(&1));
@@ -182,7 +198,7 @@ fn a_partition_of_a_dead_member_does_not_matter() {
 
 #[test]
 fn a_partition_of_a_running_member_matters() {
-    let faults = vec![at_ms(9_000, Fault::Symmetric { side: 0b001, ms: 1_000 })];
+    let faults = vec![at_ms(9_000, Fault::Symmetric(Symmetric { side: 0b001, ms: 1_000 }))];
     check_matter(quiet(faults), &[FaultClass::Symmetric]);
 }
 
@@ -195,8 +211,10 @@ fn membership_changes_cause_no_violation() {
         Change::Move { voter: 1 },
         Change::Swap { voter: 0 },
     ];
-    let faults: Vec<_> =
-        (1..).zip(changes).map(|(at, change)| at_ms(3_000 * at, Fault::Reconfigure(change))).collect();
+    let faults: Vec<_> = (1..)
+        .zip(changes)
+        .map(|(at, change)| at_ms(3_000 * at, Fault::Reconfigure(Reconfigure(change))))
+        .collect();
     let schedules = quiet(faults);
     check_matter(schedules, &[FaultClass::Move, FaultClass::Swap, FaultClass::Replace]);
 }
@@ -206,7 +224,7 @@ fn members_replace_and_add_themselves() {
     let arrivals = [Arrival::Twin, Arrival::Damaged, Arrival::TwoNew, Arrival::TwoWiped];
     let faults: Vec<_> = (1..)
         .zip(arrivals)
-        .map(|(at, arrival)| at_ms(4_000 * at, Fault::AutoJoin { arrival, voter: 1 }))
+        .map(|(at, arrival)| at_ms(4_000 * at, Fault::AutoJoin(AutoJoin { arrival, voter: 1 })))
         .collect();
     check_matter(quiet(faults), &[FaultClass::AutoJoin]);
 }
@@ -240,8 +258,8 @@ fn users_can_do_what_their_roles_allow_and_nothing_else() {
 
 #[test]
 fn many_keys_survive_a_cut_segment_and_a_backup() {
-    let cut = Fault::Mislay { member: 1, directory: Directory::BadLogCopy, down_ms: 300 };
-    let faults = vec![at_ms(10_000, cut), at_ms(19_000, Fault::Inspect { member: 1 })];
+    let cut = Fault::Mislay(Mislay { member: 1, directory: Directory::BadLogCopy, down_ms: 300 });
+    let faults = vec![at_ms(10_000, cut), at_ms(19_000, Fault::Inspect(Inspect { member: 1 }))];
     let mix = Mix { binary_keys: true, bulk_keys: 1_000, ..Mix::default() };
     check_matter(
         quiet(faults).map(|quiet| Schedule { mix, ..quiet }),
@@ -251,21 +269,23 @@ fn many_keys_survive_a_cut_segment_and_a_backup() {
 
 #[test]
 fn a_member_with_a_failed_read_stops_and_restarts() {
-    let fault = |at: u64| at_ms(2_000 * at, Fault::ReadError { member: 1, reads: 3 });
+    let fault = |at: u64| at_ms(2_000 * at, Fault::ReadError(ReadError { member: 1, reads: 3 }));
     // A member that has all rows in memory reads none.
     check_matter(quiet((1..9).map(fault).collect()), &[FaultClass::ReadError]);
 }
 
 #[test]
 fn members_catch_up_although_reads_of_the_log_fail() {
-    let kill = |at: u64| at_ms(4_000 * at, Fault::Kill { member: 1, down_ms: 3_000, at_write: false });
-    let schedules = quiet((1..4).map(kill).collect()).filter(|quiet| Parameters::draw(quiet).fails_log_reads);
+    let kill = |at: u64| at_ms(4_000 * at, Fault::Kill(Kill { member: 1, down_ms: 3_000, at_write: false }));
+    let schedules = quiet((1..4).map(kill).collect()).filter(|quiet| quiet.parameters().fails_log_reads);
     check_matter(schedules, &[FaultClass::ReadError]);
 }
 
 #[test]
 fn a_member_with_damaged_state_stops_while_others_serve() {
-    for rot in [Fault::RowRot { member: 1 }, Fault::JournalRot { member: 1, down_ms: 300 }] {
+    for rot in
+        [Fault::RowRot(RowRot { member: 1 }), Fault::JournalRot(JournalRot { member: 1, down_ms: 300 })]
+    {
         let class = rot.class();
         // Some damaged rows are never read again.
         check_matter(quiet(vec![at_ms(15_000, rot)]), &[class]);
@@ -274,8 +294,9 @@ fn a_member_with_damaged_state_stops_while_others_serve() {
 
 #[test]
 fn members_that_cannot_open_their_files_keep_their_states() {
-    let faults =
-        |ms| (0..3).map(move |member| at_ms(ms, Fault::Shortage { member, down_ms: 100, ms: 3_000 }));
+    let faults = |ms| {
+        (0..3).map(move |member| at_ms(ms, Fault::Shortage(Shortage { member, down_ms: 100, ms: 3_000 })))
+    };
     let faults: Vec<ScheduledFault> = faults(6_000).chain(faults(14_000)).collect();
     check_matter(quiet(faults).map(with_short_log), &[FaultClass::Shortage]);
 }
@@ -285,8 +306,8 @@ fn a_moved_directory_is_put_back_or_replaced_by_a_snapshot() {
     for directory in [Directory::Log, Directory::State, Directory::EarlierState, Directory::OtherState] {
         // The member falls behind first, because the state of another member would fit an equal log.
         let faults = vec![
-            at_ms(12_000, Fault::Symmetric { side: 0b010, ms: 3_100 }),
-            at_ms(15_000, Fault::Mislay { member: 1, directory, down_ms: 300 }),
+            at_ms(12_000, Fault::Symmetric(Symmetric { side: 0b010, ms: 3_100 })),
+            at_ms(15_000, Fault::Mislay(Mislay { member: 1, directory, down_ms: 300 })),
         ];
         let found = search(quiet(faults).map(with_short_log), |outcomes| {
             outcomes.fault_counters.mattered.contains_key(&FaultClass::Mislay)
@@ -299,8 +320,8 @@ fn a_moved_directory_is_put_back_or_replaced_by_a_snapshot() {
 #[test]
 fn a_member_that_joined_later_gets_its_lost_state_back() {
     let faults = vec![
-        at_ms(3_000, Fault::Reconfigure(Change::Grow { learner: false })),
-        at_ms(15_000, Fault::Mislay { member: 3, directory: Directory::State, down_ms: 300 }),
+        at_ms(3_000, Fault::Reconfigure(Reconfigure(Change::Grow { learner: false }))),
+        at_ms(15_000, Fault::Mislay(Mislay { member: 3, directory: Directory::State, down_ms: 300 })),
     ];
     let schedules = quiet(faults).map(with_short_log);
     check_matter(schedules, &[FaultClass::Snapshot]);
@@ -310,7 +331,8 @@ fn a_member_that_joined_later_gets_its_lost_state_back() {
 #[test]
 fn members_without_a_state_get_one_although_there_is_no_leader() {
     let schedules = quiet(Vec::new()).map(|quiet| {
-        let fault = Fault::LoseStates { spared: quiet.seed as usize % 3, lag_ms: 60, down_ms: 300 };
+        let fault =
+            Fault::LoseStates(LoseStates { spared: quiet.seed as usize % 3, lag_ms: 60, down_ms: 300 });
         Schedule { short_log: true, chaos_end_ms: 30_000, faults: vec![at_ms(15_000, fault)], ..quiet }
     });
     check_matter(schedules, &[FaultClass::LoseStates]);
@@ -340,10 +362,17 @@ fn rare_situations_are_reached_and_raise_no_false_alarm() {
 
 #[test]
 fn every_scenario_creates_its_situation() {
-    use FaultClass::{DeposedRead, LateAcks, LateForwards, OldReplies, RivalChanges, Stutter, TwoVotes};
     check_matter(
         neighbours("scenarios"),
-        &[RivalChanges, TwoVotes, LateAcks, LateForwards, OldReplies, DeposedRead, Stutter],
+        &[
+            FaultClass::RivalChanges,
+            FaultClass::TwoVotes,
+            FaultClass::LateAcks,
+            FaultClass::LateForwards,
+            FaultClass::OldReplies,
+            FaultClass::DeposedRead,
+            FaultClass::Stutter,
+        ],
     );
 }
 

@@ -1,7 +1,7 @@
 //! The entry point of the simulator's mutated copy. `ROOT` and `MUTANTS` are appended.
 
 use crate::campaign::mutants::{Mutant, Mutants};
-use crate::{campaign, engine::run::run, faults::nemesis};
+use crate::{campaign, faults::nemesis, run::run};
 use quorate_core::switches::{self, MUTATIONS_MAX};
 use std::{env, process::ExitCode};
 

@@ -1,9 +1,11 @@
 //! The command line.
 
 use crate::campaign::progress::Shard;
-use crate::checks::invariants::Checker;
+use crate::engine::checker::Checker;
 use clap::Parser;
-use std::{ops::Range, path::PathBuf, time::Duration};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::Duration;
 
 /// Simulate clusters with faults on virtual time, and check every guarantee
 ///

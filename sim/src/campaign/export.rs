@@ -1,6 +1,6 @@
 //! Writes the histories of a run to one file, for `sim/verify.py` and other verifiers.
 
-use crate::engine::simulation::Outcomes;
+use crate::run::simulation::Outcomes;
 use anstream::eprintln;
 use quorate_checker::history::Store;
 use std::path::Path;

@@ -1,12 +1,19 @@
 //! Plants the bugs of `sim/mutants`. Only the copy of the simulator that `sim/mutate` builds has them.
 
-use super::{CLEAN, VIOLATION, cli::Arguments, regressions::saved, shrink::neighbour};
-use crate::checks::invariants::Checker;
-use crate::engine::{jobs::find_first, run::run};
+use super::cli::Arguments;
+use super::regressions::saved;
+use super::shrink::neighbour;
+use super::{CLEAN, VIOLATION};
+use crate::engine::checker::Checker;
+use crate::engine::jobs::find_first;
 use crate::explore;
-use crate::faults::{nemesis, schedule::Schedule};
+use crate::faults::nemesis;
+use crate::faults::schedule::Schedule;
+use crate::run::run;
 use anstream::println;
-use std::{env, process::Command, time::Instant};
+use std::env;
+use std::process::Command;
+use std::time::Instant;
 
 /// Builds and runs that copy.
 pub const COMMAND: &str = "cargo run -p mutate -- sim";
@@ -81,7 +88,7 @@ pub fn find_all(mutants: &Mutants, names: &[String], arguments: &Arguments) -> R
         runs.retain(|run| !failed_runs.contains(run));
         failed_runs.extend(runs);
     }
-    let mut code = if names.is_empty() { explore::find_mutants(mutants)? } else { CLEAN };
+    let mut code = if names.is_empty() { explore::find_mutants(|name| mutants.plant(name))? } else { CLEAN };
     mutants.remove();
     for schedule in failed_runs.iter().filter(|schedule| failed_check(schedule).is_some()) {
         println!("this run fails without a mutant, too, so it proves nothing:\n{}", schedule.to_text());

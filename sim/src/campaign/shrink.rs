@@ -1,20 +1,19 @@
 //! Shrinks a failing schedule (delta debugging; Zeller and Hildebrandt, 2002): removes halves, quarters and
 //! finally single faults and client steps, then shortens times.
 
-use crate::checks::invariants::Checker;
-use crate::clients::script::ScriptStep;
+use crate::clients::script::{self, ScriptStep};
+use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::jobs::find_first;
-use crate::engine::run::run;
-use crate::engine::trace::SharedTraceLog;
-use crate::faults::schedule::{Fault, Schedule};
+use crate::faults::Fault;
+use crate::faults::schedule::Schedule;
+use crate::recording::trace::SharedTraceLog;
+use crate::run::run;
 use anstream::println;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
-use std::{
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::sync::Arc;
+use std::time::Duration;
 
 /// A candidate runs only this long after the time of the violation.
 const GRACE: Nanos = 5 * SECOND;
@@ -65,7 +64,7 @@ pub fn shrink(
     };
     shrinking.print(&format!("violation of {}: {}", violation.checker, violation.text));
     if !schedule.scripted {
-        let steps = std::mem::take(&mut log.lock().unwrap_or_else(PoisonError::into_inner).steps);
+        let steps = script::recorded(&log);
         shrinking.script(steps);
     }
     shrinking.simplify();
@@ -244,13 +243,14 @@ fn halved(fault: &Fault, mut field: usize) -> Option<Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::faults::{Reorder, Tiny};
 
     #[test]
     fn each_duration_of_a_fault_is_halved_down_to_zero() {
-        let fault = Fault::Reorder { permille: 8, spread_ms: 5, ms: 1 };
-        assert_eq!(halved(&fault, 0), Some(Fault::Reorder { permille: 8, spread_ms: 2, ms: 1 }));
-        assert_eq!(halved(&fault, 1), Some(Fault::Reorder { permille: 8, spread_ms: 5, ms: 0 }));
+        let fault = Fault::Reorder(Reorder { permille: 8, spread_ms: 5, ms: 1 });
+        assert_eq!(halved(&fault, 0), Some(Fault::Reorder(Reorder { permille: 8, spread_ms: 2, ms: 1 })));
+        assert_eq!(halved(&fault, 1), Some(Fault::Reorder(Reorder { permille: 8, spread_ms: 5, ms: 0 })));
         assert_eq!(halved(&fault, 2), None);
-        assert_eq!(halved(&Fault::Tiny, 0), None);
+        assert_eq!(halved(&Fault::Tiny(Tiny {}), 0), None);
     }
 }

@@ -1,9 +1,11 @@
 //! The sums over the seeds of a campaign.
 
-use crate::engine::simulation::Outcomes;
-use crate::faults::schedule::FaultClass;
+use crate::engine::counters::FaultClass;
+use crate::faults::Fault;
+use crate::run::simulation::Outcomes;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fmt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// The totals keep the verdicts of at most this many seeds, and only count further ones.
 const VERDICTS_MAX: usize = 1_000;
@@ -71,9 +73,10 @@ impl Totals {
     pub fn statistics(&self) -> String {
         let mut text =
             "fault               fired  in seeds  mattered in   counts as mattering if\n".to_owned();
-        for &class in FaultClass::ALL {
-            let (name, means) = (class.to_string(), class.mattered_means());
-            let (fired, seeds, mattered) = self.faults.get(&name).copied().unwrap_or_default();
+        for FaultClass { name, mattered_means: means } in
+            BTreeSet::from_iter([FaultClass::SHARED, Fault::CLASSES].concat())
+        {
+            let (fired, seeds, mattered) = self.faults.get(name).copied().unwrap_or_default();
             text += &format!("{name:<16} {fired:>8} {seeds:>9} {mattered:>12}   {means}\n");
         }
         for (situation, seed) in &self.situations {

@@ -1,9 +1,9 @@
 //! Checks the time that leaders write into entries.
 
-use crate::checks::invariants::Checker;
-use crate::checks::view::ClusterView;
+use crate::checks::check::{Check, ClusterView, Committed};
+use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::recording::text::about;
+use crate::engine::text::about;
 use quorate_core::types::{Term, WallMs};
 
 const MILLION: Nanos = 1_000_000;
@@ -19,25 +19,23 @@ fn advance_ms_max(elapsed: Nanos, drift_ppm: u64) -> u64 {
     elapsed.div_ceil(MILLISECOND) * (MILLION + drift_ppm) / MILLION + 1
 }
 
-impl ClusterTimeCheck {
+impl Check for ClusterTimeCheck {
     /// Checks the cluster time of a committed entry. Within a term it advances no faster than a drifting
     /// clock, even if wall clocks jump.
-    pub fn check(&mut self, cluster: &mut ClusterView, leader: (Term, Nanos), term: Term, time: WallMs) {
-        let (newest, since) = leader;
-        if term != newest {
-            return;
-        }
+    fn on_commit(&mut self, cluster: &ClusterView, entry: &Committed) {
+        let (term, since) = cluster.newest_leader;
+        let Some(time) = entry.time.filter(|_| entry.term == term && !entry.is_inherited) else { return };
         if self.time.0 != term {
             self.time = (term, time);
         }
         let (WallMs(first), WallMs(time)) = (self.time.1, time);
-        let passed = advance_ms_max(cluster.now - since, cluster.schedule.drift_ppm());
+        let passed = advance_ms_max(cluster.now - since, cluster.outline.drift_ppm);
         if time > first + passed {
             let text = about!(
                 [term],
                 "the cluster time went from {first} to {time} within {passed} ms of term {term}"
             );
-            cluster.checks.report(Checker::V2, text);
+            cluster.verdict.report(Checker::V2, text);
         }
     }
 }

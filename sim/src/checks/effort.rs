@@ -1,13 +1,14 @@
 //! Needless work: turns without progress, and elections in a healed cluster.
 
-use crate::checks::invariants::Checker;
-use crate::checks::view::ClusterView;
+use crate::checks::check::{Check, ClusterView};
+use crate::engine::checker::Checker;
 use crate::engine::clock::{Nanos, SECOND};
-use crate::engine::event::Phase;
 use crate::engine::network::MEMBERS_MAX;
-use crate::engine::world::World;
+use crate::engine::text::{Text, about};
+use crate::member::event::Event;
 use crate::member::host::Half;
-use crate::recording::text::{Text, about};
+use crate::setting::phase::Phase;
+use quorate_core::member::{LogEffect, MemberEvent};
 use quorate_core::types::{Monotonic, Term};
 
 /// The maximum number of turns of one half per second.
@@ -40,44 +41,55 @@ pub(crate) struct EffortChecks {
     turns: [[Turns; 2]; MEMBERS_MAX],
 }
 
-impl EffortChecks {
-    pub fn on_start(&mut self, member: usize) {
-        self.turns[member] = [Turns::default(); 2];
-    }
-
-    pub fn on_turn(&mut self, cluster: &mut ClusterView, member: usize, half: Half, now: Monotonic) {
-        let deadline = cluster.members.process(member).deadline(half);
-        let turns = &mut self.turns[member][half as usize];
-        if !turns.count(cluster.now, now, deadline) {
-            let text = about!([member], "the {half:?} half of {member} is in an endless loop: {turns:?}");
-            cluster.checks.report(Checker::Effort, text);
-        }
-    }
-
-    /// Once every member of the healed cluster serves, an established leader must stay until it is killed,
-    /// or until the operator begins the maintenance.
-    pub fn check_step_down(cluster: &mut ClusterView, promoted: (Term, Nanos), member: usize, term: Term) {
-        let is_established = promoted.1 + cluster.parameters.election <= cluster.now;
-        let running =
-            cluster.members.voters().into_iter().filter(|voter| cluster.members[*voter].process.is_some());
-        let has_quorum = running.count() * 2 > cluster.members.voters().len();
-        if cluster.phase >= Phase::Accepted && is_established && has_quorum {
-            let text = about!(
-                [member, term],
-                "leader {member} steps down in term {term}, although it reaches a quorum"
-            );
-            cluster.checks.report(Checker::Effort, text);
+impl Check for EffortChecks {
+    fn on_member(&mut self, cluster: &ClusterView, member: usize, event: &Event) {
+        match *event {
+            Event::Started { .. } => self.turns[member] = [Turns::default(); 2],
+            Event::Turn { half, now } => self.on_turn(cluster, member, half, now),
+            Event::LogEffect(&LogEffect::Event(MemberEvent::RoleChanged { term, .. }))
+                if cluster.members[member].leads()
+                    && !cluster.may_change_leader()
+                    && !cluster.is_maintained =>
+            {
+                check_step_down(cluster, member, term)
+            }
+            _ => {}
         }
     }
 
     /// A member that syncs its state store too rarely, so that its log can grow without limit.
-    pub fn overdue_sync(world: &World) -> Option<Text> {
-        world.members.alive().find_map(|member| {
-            let process = world.members.process(member);
+    fn unfinished(&self, cluster: &ClusterView) -> Option<Text> {
+        cluster.members.alive().find_map(|member| {
+            let process = cluster.members.process(member);
             let entries = process.view.applied().index.0.saturating_sub(process.sync_begun_at.0);
-            (entries > world.parameters.member.sync.entries).then(|| {
+            (entries > cluster.parameters.member.sync.entries).then(|| {
                 about!([member], "{member} has applied {entries} entries since it last synced its state")
             })
         })
+    }
+}
+
+impl EffortChecks {
+    fn on_turn(&mut self, cluster: &ClusterView, member: usize, half: Half, now: Monotonic) {
+        let deadline = cluster.members.process(member).deadline(half);
+        let turns = &mut self.turns[member][half as usize];
+        if !turns.count(cluster.now, now, deadline) {
+            let text = about!([member], "the {half:?} half of {member} is in an endless loop: {turns:?}");
+            cluster.verdict.report(Checker::Effort, text);
+        }
+    }
+}
+
+/// Once every member of the healed cluster serves, an established leader must stay until it is killed,
+/// or until the operator begins the maintenance.
+fn check_step_down(cluster: &ClusterView, member: usize, term: Term) {
+    let is_established = cluster.newest_leader.1 + cluster.parameters.election <= cluster.now;
+    let running =
+        cluster.members.voters().into_iter().filter(|voter| cluster.members[*voter].process.is_some());
+    let has_quorum = running.count() * 2 > cluster.members.voters().len();
+    if cluster.phase >= Phase::Accepted && is_established && has_quorum {
+        let text =
+            about!([member, term], "leader {member} steps down in term {term}, although it reaches a quorum");
+        cluster.verdict.report(Checker::Effort, text);
     }
 }

@@ -6,7 +6,7 @@ macro_rules! ensure {
     ($condition:expr, [$($name:ident),+], $($text:tt)+) => {{
         let holds: bool = $condition;
         if !holds {
-            return Err($crate::recording::text::about!([$($name),+], $($text)+));
+            return Err($crate::engine::text::about!([$($name),+], $($text)+));
         }
     }};
     ($condition:expr, $($text:tt)+) => {{

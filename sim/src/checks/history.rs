@@ -1,9 +1,10 @@
-//! Checks the history of a run against the order of the committed log.
+//! Invariants the history of a run against the order of the committed log.
 
-use crate::checks::invariants::{Checker, Checks};
+use crate::checks::invariants::Invariants;
 use crate::checks::v2;
 use crate::clients::v2::is_op;
-use crate::recording::text::{Text, about};
+use crate::engine::checker::Checker;
+use crate::engine::text::{Text, about};
 use quorate_checker::history::{OpId, Record};
 use quorate_checker::{Entry, Property, Step, Witness, check};
 use quorate_core::command::{AlarmChange, AlarmKind, Command, decode_command};
@@ -23,7 +24,7 @@ pub struct Recorded {
 /// The order of the committed log, in the types of the checker. `proposed`: the operation of each request.
 /// `denied`: entries that had no effect for lack of permission.
 pub fn witness(
-    checks: &Checks,
+    logs: &Invariants,
     proposed: &BTreeMap<RequestId, OpId>,
     denied: &BTreeSet<LogIndex>,
 ) -> Witness {
@@ -31,7 +32,7 @@ pub fn witness(
     let mut no_space = BTreeMap::new();
     // The last entry that revoked or expired each lease.
     let mut ended = BTreeMap::new();
-    for (index, request, command) in checks.committed_commands() {
+    for (index, request, command) in logs.committed_commands() {
         let op = proposed.get(&request);
         if op.is_some_and(|op| is_op(*op)) || denied.contains(&LogIndex(index)) {
             continue;

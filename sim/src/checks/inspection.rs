@@ -1,10 +1,10 @@
 //! An operator browses a member as the console does, and restores a backup of it. The results are compared
 //! with a range and with the events of the same view, because the history of the clients checks those reads.
 
-use crate::checks::invariants::Checker;
-use crate::checks::view::ClusterView;
-use crate::faults::schedule::{Fault, FaultClass};
-use crate::recording::text::about;
+use crate::engine::checker::Checker;
+use crate::engine::counters::FaultClass;
+use crate::engine::text::about;
+use crate::member::world::World;
 use bytes::Bytes;
 use quorate_core::command::Range;
 use quorate_core::kv::auth::Caller;
@@ -15,7 +15,8 @@ use quorate_core::storage::WriteBatch;
 use quorate_core::types::{Incarnation, KeyRange, LeaseId, MemberId, Revision};
 use quorate_etcd::{BackupWalk, Database, Destination, EtcdState, FileBytes, Importer, Versions};
 use quorate_testkit::MemoryStore;
-use std::{collections::BTreeMap, fmt::Debug};
+use std::collections::BTreeMap;
+use std::fmt::Debug;
 
 /// More pages than any listing of a run has.
 const PAGES_MAX: usize = 1_000;
@@ -34,11 +35,9 @@ impl<E: Debug> From<E> for Failure {
     }
 }
 
-pub(crate) fn inspect(cluster: &mut ClusterView, member: usize) {
+pub(crate) fn inspect(cluster: &World, member: usize) {
     let Some(view) = cluster.members[member].process.as_ref().map(|process| &*process.view) else { return };
-    let is_rot = |fault: &Fault| matches!(fault, Fault::RowRot { .. } | Fault::MemoryRot { .. });
-    let may_rot = cluster.schedule.faults.iter().any(|item| is_rot(&item.fault));
-    if may_rot || view.check_not_diverged().is_err() || view.key_count() == 0 {
+    if cluster.outline.may_rot || view.check_not_diverged().is_err() || view.key_count() == 0 {
         return;
     }
     cluster.fault_counters.mattered(FaultClass::Inspect);
@@ -46,7 +45,7 @@ pub(crate) fn inspect(cluster: &mut ClusterView, member: usize) {
     // A planned read error may end the first attempt.
     if let Err(Failure(error)) = check().or_else(|_| check()) {
         let text = about!([member], "an operator inspects {member} at revision {}: {error}", view.revision());
-        cluster.checks.report(Checker::Digests, text);
+        cluster.verdict.report(Checker::Digests, text);
     }
 }
 

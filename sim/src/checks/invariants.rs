@@ -14,25 +14,25 @@ mod revision_monotone;
 mod state_behind_log;
 mod state_machine_safety;
 
-pub use super::checker::Checker;
 pub use membership::is_quorum;
 
-use crate::engine::clock::Nanos;
-use crate::engine::trace::Hash128;
-use crate::recording::text::{Text, about};
+use crate::engine::checker::Checker;
+use crate::engine::hash::Hash128;
+use crate::engine::network::MEMBERS_MAX;
+use crate::engine::text::Text;
+use crate::engine::verdict::Verdict;
+use crate::member::event::Event;
+use crate::member::host::Half;
+use crate::member::world::World;
 use bytes::Bytes;
 use mirror::{HardState, Mirror};
-use quorate_checker::history::OpId;
 use quorate_core::consensus::{Configuration, Consensus, Envelope, Message, RaftMessage, Role};
+use quorate_core::member::{
+    Body, LocalRequestId, LogEffect, LogInput, MemberEvent, MemberReply, StateEffect, StoreWork, ToStateHalf,
+    WalWork,
+};
 use quorate_core::types::{LogId, LogIndex, MemberId, RequestId, Revision, Term, WriteNumber};
 use std::collections::{BTreeMap, BTreeSet};
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Violation {
-    pub checker: Checker,
-    pub at: Nanos,
-    pub text: Text,
-}
 
 /// Facts that several invariants need: every member's log as seen from outside, and the committed log.
 #[derive(Clone, Debug, Default)]
@@ -74,30 +74,90 @@ impl Facts {
     }
 }
 
-/// Runs the invariants and keeps the first violation.
+/// Follows the logs of all members, and runs the invariants.
 #[derive(Debug, Default)]
-pub struct Checks {
+pub struct Invariants {
     pub facts: Facts,
     /// Members of a lost cluster. They are not checked, because the invariants only hold among the members of
     /// one cluster.
     strangers: BTreeSet<usize>,
-    ignored: Option<Checker>,
-    found: Option<(Checker, Text)>,
+    /// The commit index of the cluster when each open read reached its log half.
+    reads: BTreeMap<(usize, LocalRequestId), LogIndex>,
+    verdict: Verdict,
 }
 
 type CheckResult = Result<(), Text>;
 /// The result of an invariant that belongs to several checks.
-type Verdict = Result<(), (Checker, Text)>;
+type Judged = Result<(), (Checker, Text)>;
 
-impl Checks {
-    pub fn new(members: usize, ignored: Option<Checker>) -> Self {
-        let facts = Facts { members: vec![Mirror::default(); members], ..Facts::default() };
-        Self { facts, ignored, ..Self::default() }
+impl Invariants {
+    pub fn new(verdict: Verdict) -> Self {
+        let facts = Facts { members: vec![Mirror::default(); MEMBERS_MAX], ..Facts::default() };
+        Self { facts, verdict, ..Self::default() }
     }
 
-    /// Adds a member.
-    pub fn add_member(&mut self) {
-        self.facts.members.push(Mirror::default());
+    pub fn on_member(&mut self, world: &World, member: usize, event: &Event) {
+        let process = || world.members.process(member);
+        match *event {
+            Event::Started { term, .. } => self.on_recovered(member, process().log.consensus(), term),
+            Event::Died { .. } => self.facts.members[member].crash(),
+            Event::Wiped => self.on_wiped(member),
+            Event::LogStep { input: Some(LogInput::Client(request)), .. }
+                if matches!(request.body, Body::Read) =>
+            {
+                self.reads.insert((member, request.local_id), self.committed());
+            }
+            Event::Turn { half: Half::Log, .. } => self.on_log_turn(world, member),
+            Event::LogEffect(LogEffect::Send(envelope)) => self.on_sent(member, process().reported, envelope),
+            Event::LogEffect(&LogEffect::Wal(WalWork::Write { number, .. })) => {
+                self.facts.members[member].seal(number)
+            }
+            Event::LogEffect(&LogEffect::Event(MemberEvent::RoleChanged { term, role, .. })) => {
+                self.on_role(member, term, role)
+            }
+            Event::Durable(write) => self.facts.members[member].durable(write.number),
+            Event::StateEffect(&StateEffect::Store(StoreWork::Persist { applied, after, .. })) => {
+                self.note(
+                    Checker::CommittedIsDurable,
+                    state_behind_log::follows_write(member, applied, after, process().reported),
+                );
+                self.on_persist(member, applied);
+            }
+            Event::Published { .. } => {
+                let view = &process().view;
+                self.on_published(member, view.revision(), view.applied(), view.configuration());
+            }
+            Event::Answered { local_id, op, answer } => {
+                if let (Some(committed), Some(op), Ok(MemberReply::Ready)) =
+                    (self.reads.remove(&(member, local_id)), op, answer)
+                {
+                    let applied = process().view.applied().index;
+                    self.note(
+                        Checker::ReadSeesCommitted,
+                        read_sees_committed::check(member, op, committed, applied),
+                    );
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn on_log_turn(&mut self, world: &World, member: usize) {
+        let process = world.members.process(member);
+        for effect in &process.log_effects {
+            if let LogEffect::State(ToStateHalf::Install { last, .. }) = effect {
+                self.on_install(member, *last);
+            }
+        }
+        let consensus = process.log.consensus();
+        self.observe(member, consensus, world.outline.members);
+        // Without its state, a member does not know the released configurations.
+        if !world.members[member].state_lost && !self.strangers.contains(&member) {
+            self.note(
+                Checker::Membership,
+                membership::in_force(&self.facts, member, consensus.configuration()),
+            );
+        }
     }
 
     /// The member belongs to a lost cluster.
@@ -155,36 +215,12 @@ impl Checks {
         self.facts.members[member].has_begun
     }
 
-    pub const fn has_found(&self) -> bool {
-        self.found.is_some()
-    }
-
-    /// Takes the first violation, if any.
-    pub fn found(&mut self) -> Option<(Checker, Text)> {
-        self.found.take()
-    }
-
-    pub fn report(&mut self, checker: Checker, text: impl Into<Text>) {
-        if self.ignored != Some(checker) && self.found.is_none() {
-            self.found = Some((checker, text.into()));
-        }
-    }
-
-    /// Reports the rest of a sentence that begins with the member.
-    pub fn blame(&mut self, checker: Checker, member: usize, text: impl std::fmt::Display) {
-        self.report(checker, about!([member], "{member} {text}"));
-    }
-
-    pub fn judge(&mut self, checker: Checker, member: usize, result: Result<(), String>) {
-        result.unwrap_or_else(|text| self.blame(checker, member, text));
-    }
-
-    fn note(&mut self, checker: Checker, result: CheckResult) {
-        result.unwrap_or_else(|text| self.report(checker, text));
+    fn note(&self, checker: Checker, result: CheckResult) {
+        result.unwrap_or_else(|text| self.verdict.report(checker, text));
     }
 
     /// After every step of a member: follows its log and commit index.
-    pub fn observe(&mut self, member: usize, consensus: &Consensus, founders: usize) {
+    fn observe(&mut self, member: usize, consensus: &Consensus, founders: usize) {
         if self.strangers.contains(&member) {
             return;
         }
@@ -203,14 +239,7 @@ impl Checks {
         }
     }
 
-    /// Checks the configuration that the consensus of a member uses.
-    pub fn observe_configuration(&mut self, member: usize, used: &Configuration) {
-        if !self.strangers.contains(&member) {
-            self.note(Checker::Membership, membership::in_force(&self.facts, member, used));
-        }
-    }
-
-    pub fn on_role(&mut self, member: usize, term: Term, role: Role) {
+    fn on_role(&mut self, member: usize, term: Term, role: Role) {
         if role == Role::Leader && !self.strangers.contains(&member) {
             let safety = election_safety::elected(&mut self.facts, member, term);
             self.note(Checker::ElectionSafety, safety);
@@ -218,13 +247,13 @@ impl Checks {
         }
     }
 
-    /// Checks a message that leaves a member.
-    pub fn on_sent(&mut self, member: usize, reported: WriteNumber, envelope: &Envelope) {
+    /// Invariants a message that leaves a member.
+    fn on_sent(&mut self, member: usize, reported: WriteNumber, envelope: &Envelope) {
         if self.strangers.contains(&member) {
             return;
         }
         let durable = durable_before_sent::check(&mut self.facts, member, reported, envelope);
-        durable.unwrap_or_else(|(checker, text)| self.report(checker, text));
+        durable.unwrap_or_else(|(checker, text)| self.verdict.report(checker, text));
         if let Message::Raft(RaftMessage::PreVote { .. } | RaftMessage::RequestVote { .. }) = envelope.message
         {
             self.note(Checker::Membership, membership::campaigns(&self.facts, member, envelope.from));
@@ -232,62 +261,44 @@ impl Checks {
     }
 
     /// The log of the member is about to continue from a received state.
-    pub fn on_install(&mut self, member: usize, last: LogId) {
+    fn on_install(&mut self, member: usize, last: LogId) {
         let installed = state_machine_safety::install(&mut self.facts, member, last);
         self.note(Checker::StateMachineSafety, installed);
     }
 
-    pub fn on_persist(&mut self, member: usize, applied: LogId) {
+    fn on_persist(&mut self, member: usize, applied: LogId) {
         if !self.strangers.contains(&member) {
             self.note(Checker::StateBehindLog, state_behind_log::check(&self.facts, member, applied));
         }
     }
 
-    pub fn on_write(&mut self, member: usize, number: WriteNumber) {
-        self.facts.members[member].seal(number);
-    }
-
-    pub fn on_durable(&mut self, member: usize, number: WriteNumber) {
-        self.facts.members[member].durable(number);
-    }
-
-    pub fn on_crash(&mut self, member: usize) {
-        self.facts.members[member].crash();
-    }
-
     /// The disk of the member was replaced, so everything that it had stored is gone.
-    pub fn on_wiped(&mut self, member: usize) {
+    fn on_wiped(&mut self, member: usize) {
         let log = std::mem::take(&mut self.facts.members[member]);
         self.facts.wiped.push((MemberId(member as u64 + 1), log));
     }
 
-    pub fn on_recovered(&mut self, member: usize, consensus: &Consensus, term: Term) {
+    fn on_recovered(&mut self, member: usize, consensus: &Consensus, term: Term) {
         if self.strangers.contains(&member) {
             return;
         }
         let survived = durable_log_survives::check(&mut self.facts, member, consensus);
-        survived.unwrap_or_else(|(checker, text)| self.report(checker, text));
+        survived.unwrap_or_else(|(checker, text)| self.verdict.report(checker, text));
         let (found, durable) =
             (HardState { term, vote: consensus.vote() }, self.facts.members[member].durable_state);
         if !found.covers(durable.term, durable.vote) {
             let text = format!("had synced {durable:?}, but restarts with {found:?}");
-            self.blame(Checker::VoteOnce, member, text);
+            self.verdict.blame(Checker::VoteOnce, member, text);
         }
     }
 
-    pub fn on_published(&mut self, member: usize, revision: Revision, applied: LogId, shown: &Configuration) {
+    fn on_published(&mut self, member: usize, revision: Revision, applied: LogId, shown: &Configuration) {
         if self.strangers.contains(&member) {
             return;
         }
         let monotone = revision_monotone::check(&mut self.facts, member, revision, applied);
         self.note(Checker::RevisionMonotone, monotone);
         self.note(Checker::Membership, membership::published(&self.facts, member, applied, shown));
-    }
-
-    /// Checks a linearizable read. `committed`: the commit index when the read arrived; `applied`: that of
-    /// the state in the response.
-    pub fn on_read_answered(&mut self, member: usize, op: OpId, committed: LogIndex, applied: LogIndex) {
-        self.note(Checker::ReadSeesCommitted, read_sees_committed::check(member, op, committed, applied));
     }
 
     /// The commands of the committed log in its order.

@@ -5,12 +5,14 @@
 //! its queue key until it releases the lock or its lease ends, even if it abandons another call for the same
 //! lock. After all faults are healed, the first client in the queue is notified.
 
-use crate::checks::invariants::Checker;
-use crate::checks::view::ClusterView;
+use crate::checks::check::{Check, ClusterView};
+use crate::clients::event::ClientEvent;
 use crate::clients::locks::{Claim, NAME};
+use crate::engine::checker::Checker;
 use crate::engine::clock::{Nanos, SECOND};
+use crate::engine::text::{Text, about};
+use crate::member::event::Event;
 use crate::member::members::Members;
-use crate::recording::text::about;
 use bytes::Bytes;
 use quorate_core::command;
 use quorate_core::kv::lock_queue::{self, below, leader_query, prefix};
@@ -31,8 +33,38 @@ pub(crate) struct LockChecks {
     seen: Revision,
 }
 
+impl Check for LockChecks {
+    fn on_member(&mut self, cluster: &ClusterView, member: usize, event: &Event) {
+        let Event::Published { .. } = event else { return };
+        if cluster.members.damage.has_spread() && cluster.is_replacing_state() {
+            // The time until now does not count as a delay of the notification.
+            self.first = None;
+        } else if !cluster.members[member].diverged {
+            self.on_published(cluster, member);
+        }
+    }
+
+    fn on_client(&mut self, cluster: &ClusterView, event: &ClientEvent) {
+        if let ClientEvent::Lock(claim) = event {
+            self.on_claim(cluster, claim.clone());
+        }
+    }
+
+    fn unfinished(&self, cluster: &ClusterView) -> Option<Text> {
+        let (key, &member) = self.waiting.iter().find(|(_, member)| cluster.members.is_member(**member))?;
+        Some(
+            about!([member], "the client with queue key {key:?} still waits for its lock at {member}")
+                .with(key.to_vec()),
+        )
+    }
+
+    fn on_end(&mut self, cluster: &ClusterView) {
+        cluster.members.alive().for_each(|member| check_leases(cluster, member));
+    }
+}
+
 impl LockChecks {
-    pub fn on_claim(&mut self, cluster: &mut ClusterView, claim: Claim) {
+    fn on_claim(&mut self, cluster: &ClusterView, claim: Claim) {
         let text = match claim {
             Claim::Waits { member, key } => {
                 self.waiting.insert(key, member);
@@ -77,36 +109,12 @@ impl LockChecks {
                     .with(modified)
             }
         };
-        cluster.checks.report(Checker::Locks, text);
-    }
-
-    /// At the end of a run, a queue key without a lease would block the lock for ever.
-    pub fn on_end(cluster: &mut ClusterView, member: usize) {
-        let queue = command::Range { range: below(&prefix(NAME)), ..command::Range::default() };
-        for kv in cluster.members[member].peek(&queue).into_iter().flat_map(|reply| reply.kvs) {
-            if cluster.members.process(member).view.lease(kv.lease()).is_none() {
-                let text =
-                    about!([member], "{member} keeps the queue key {:?}, which has no lease", kv.key())
-                        .with(kv.key().to_vec());
-                cluster.checks.report(Checker::Cleanup, text);
-            }
-        }
-    }
-
-    /// A client that waits for a lock, and the member at which it waits.
-    pub fn waiting_client(&self, members: &Members) -> Option<(&Bytes, usize)> {
-        let mut waiting = self.waiting.iter().map(|(key, member)| (key, *member));
-        waiting.find(|(_, member)| members.is_member(*member))
-    }
-
-    /// The time until now does not count as a delay of the notification.
-    pub fn restart_deadline(&mut self) {
-        self.first = None;
+        cluster.verdict.report(Checker::Locks, text);
     }
 
     /// A member has published a new state. After all faults are healed, the first client in its queue must be
     /// notified.
-    pub fn on_published(&mut self, cluster: &mut ClusterView, member: usize) {
+    fn on_published(&mut self, cluster: &ClusterView, member: usize) {
         let process = cluster.members.process(member);
         if process.view.revision() <= self.seen {
             return;
@@ -129,7 +137,7 @@ impl LockChecks {
                 "{key:?} is first in the queue, but its client, which waits at {waits_at}, was not notified"
             )
             .with(key.to_vec());
-            cluster.checks.report(Checker::Locks, text);
+            cluster.verdict.report(Checker::Locks, text);
         }
     }
 }
@@ -141,5 +149,17 @@ impl Members {
         let mut views = self.iter().filter_map(|host| Some(&host.process.as_ref()?.view));
         let queue = views.find_map(|view| view.range(&range).ok())?;
         Some(queue.kvs.into_iter().min_by_key(EncodedKeyValue::create_revision))
+    }
+}
+
+/// At the end of a run, a queue key without a lease would block the lock for ever.
+fn check_leases(cluster: &ClusterView, member: usize) {
+    let queue = command::Range { range: below(&prefix(NAME)), ..command::Range::default() };
+    for kv in cluster.members[member].peek(&queue).into_iter().flat_map(|reply| reply.kvs) {
+        if cluster.members.process(member).view.lease(kv.lease()).is_none() {
+            let text = about!([member], "{member} keeps the queue key {:?}, which has no lease", kv.key())
+                .with(kv.key().to_vec());
+            cluster.verdict.report(Checker::Cleanup, text);
+        }
     }
 }

@@ -1,11 +1,12 @@
 //! A running state equals the state that a restart would build from its store, and its counters and hashes
 //! equal those that are computed from its keys.
 
+use crate::checks::check::{Check, ClusterView};
 use crate::checks::counters::Counters;
 use crate::checks::ensure::ensure;
-use crate::checks::invariants::Checker;
-use crate::checks::view::ClusterView;
+use crate::engine::checker::Checker;
 use crate::engine::clock::{Nanos, SECOND};
+use crate::member::event::Event;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::command::Range;
 use quorate_core::kv::mvcc::{EncodedKeyValue, KvHash};
@@ -29,12 +30,21 @@ pub(crate) struct RebuildChecks {
     before_compaction: Option<KvHash>,
 }
 
+impl Check for RebuildChecks {
+    fn on_member(&mut self, cluster: &ClusterView, member: usize, event: &Event) {
+        if let Event::Published { before } = event
+            && cluster.members.is_comparable(member)
+        {
+            self.on_published(cluster, member, before);
+        }
+    }
+}
+
 impl RebuildChecks {
-    /// The member is about to replace its published state by `next`.
-    pub fn on_publish(&mut self, cluster: &mut ClusterView, member: usize, next: &State) {
-        let members = cluster.members;
-        let (host, process) = (&members[member], members.process(member));
-        let running: &State = &process.view;
+    /// `running`: the state before the one that the member has just published. The store may have reached it.
+    fn on_published(&mut self, cluster: &ClusterView, member: usize, running: &State) {
+        let host = &cluster.members[member];
+        let process = cluster.members.process(member);
         // During a snapshot, the published state and the store may not belong together.
         let has_state = running.check_not_diverged().is_ok() && running.applied().index > LogIndex(0);
         if !has_state || host.receiving.is_some() || host.left_behind {
@@ -42,7 +52,7 @@ impl RebuildChecks {
         }
         // The reads of a check must not use up a planned read error.
         let planned = host.store.fail_read(0);
-        let compacted = next.compact_revision();
+        let compacted = process.view.compact_revision();
         if self.before_compaction.is_none() && compacted > running.compact_revision().max(Revision(0)) {
             self.before_compaction = running.hash_kv(compacted).ok();
         }
@@ -57,7 +67,7 @@ impl RebuildChecks {
                 let result = Machine::open(settings, store)
                     .map_err(|failed| format!("could not open its state again: {failed}"))
                     .and_then(|rebuilt| self.compare(running, &rebuilt));
-                cluster.checks.judge(Checker::Digests, member, result);
+                cluster.verdict.judge(Checker::Digests, member, result);
             }
         }
         host.store.fail_read(planned);

@@ -1,12 +1,14 @@
 //! A member that has found damage in its log must get rid of the damage, so that it can start again.
 
-use crate::checks::invariants::Checker;
-use crate::checks::view::ClusterView;
+use crate::checks::check::{Check, ClusterView};
+use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::Phase;
+use crate::engine::counters::FaultClass;
 use crate::engine::network::MEMBERS_MAX;
-use crate::engine::world::World;
-use crate::faults::schedule::FaultClass;
+use crate::member::event::Event;
+use crate::member::start::read_log;
+use crate::setting::phase::Phase;
+use quorate_core::member::{LogEffect, MemberEvent};
 use quorate_core::types::{LogIndex, SegmentId};
 use std::collections::BTreeMap;
 
@@ -32,35 +34,52 @@ pub(crate) struct RepairChecks {
     damaged: [BTreeMap<SegmentId, Repair>; MEMBERS_MAX],
 }
 
-impl RepairChecks {
-    pub fn on_start(&mut self, member: usize) {
-        self.damaged[member].clear();
+impl Check for RepairChecks {
+    fn on_member(&mut self, cluster: &ClusterView, member: usize, event: &Event) {
+        match *event {
+            Event::Started { .. } => self.damaged[member].clear(),
+            Event::Published { .. } => {
+                self.on_published(cluster, member, cluster.members.process(member).view.applied().index)
+            }
+            Event::LogEffect(&LogEffect::Event(MemberEvent::LogDamaged(segment))) => {
+                self.on_log_damaged(cluster, member, segment)
+            }
+            _ => {}
+        }
     }
 
+    fn on_phase(&mut self, cluster: &ClusterView, phase: Phase) {
+        if phase == Phase::Steady {
+            cluster.members.alive().for_each(|member| self.check_could_start(cluster, member));
+        }
+    }
+}
+
+impl RepairChecks {
     /// A member has applied new entries.
-    pub fn on_published(&mut self, world: &mut World, member: usize, applied: LogIndex) {
+    fn on_published(&mut self, cluster: &ClusterView, member: usize, applied: LogIndex) {
         let mut is_due = false;
-        for repair in self.damaged[member].values_mut().filter(|_| world.phase != Phase::Chaos) {
-            if applied > repair.end && repair.stepped + STEP_PAUSE <= world.now {
-                *repair = Repair { end: applied, steps: repair.steps + 1, stepped: world.now };
+        for repair in self.damaged[member].values_mut().filter(|_| cluster.phase != Phase::Chaos) {
+            if applied > repair.end && repair.stepped + STEP_PAUSE <= cluster.now {
+                *repair = Repair { end: applied, steps: repair.steps + 1, stepped: cluster.now };
                 is_due |= repair.steps == STEPS_MAX;
             }
         }
         if is_due {
-            self.check_could_start(world, member);
+            self.check_could_start(cluster, member);
         }
     }
 
     /// Runs recovery on the disk of a running member. Only recent or unnoticed damage excuses a failure.
-    pub fn check_could_start(&self, world: &mut World, member: usize) {
-        let host = &world.members[member];
+    fn check_could_start(&self, cluster: &ClusterView, member: usize) {
+        let host = &cluster.members[member];
         let process = host.process.as_ref().expect("runs");
         let is_overdue =
             |segment| self.damaged[member].get(&segment).is_some_and(|repair| repair.steps >= STEPS_MAX);
-        if !world.checks.has_durable_log(member) || !host.disk.rotten().all(is_overdue) {
+        if !cluster.logs.has_durable_log(member) || !host.disk.rotten().all(is_overdue) {
             return;
         }
-        let text = match world.read_log(member, process.view.applied().index) {
+        let text = match read_log(cluster, member, process.view.applied().index) {
             Err((_, why)) => format!("had time to repair its log, but could not start again: {why}"),
             Ok(log) if log.state < host.state => {
                 format!("uses state {}, but its log names {}", host.state, log.state)
@@ -70,11 +89,11 @@ impl RepairChecks {
             }
             Ok(_) => return,
         };
-        world.checks.blame(Checker::Repair, member, text);
+        cluster.verdict.blame(Checker::Repair, member, text);
     }
 
     /// A member reports a damaged segment. Only a fault in this very segment explains that.
-    pub fn on_log_damaged(&mut self, cluster: &mut ClusterView, member: usize, segment: SegmentId) {
+    fn on_log_damaged(&mut self, cluster: &ClusterView, member: usize, segment: SegmentId) {
         let (host, process) = (&cluster.members[member], cluster.members.process(member));
         let end = process.log.consensus().last().index;
         self.damaged[member].entry(segment).or_insert(Repair { end, steps: 0, stepped: 0 });
@@ -84,7 +103,7 @@ impl RepairChecks {
             cluster.fault_counters.mattered(FaultClass::ReadError);
         } else {
             let text = format!("finds segment {segment} damaged, although it has no flipped bit");
-            cluster.checks.blame(Checker::Health, member, text);
+            cluster.verdict.blame(Checker::Health, member, text);
         }
     }
 }

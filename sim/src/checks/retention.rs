@@ -1,12 +1,15 @@
 //! Checks auto-compaction: members must keep the configured history and remove what is older.
 
-use crate::checks::invariants::Checker;
-use crate::checks::view::ClusterView;
+use crate::checks::check::{Check, ClusterView, Committed};
+use crate::engine::checker::Checker;
 use crate::engine::clock::{Nanos, SECOND};
-use crate::faults::schedule::Schedule;
-use crate::recording::text::about;
+use crate::engine::text::about;
+use crate::member::event::Event;
+use crate::setting::outline::Outline;
+use crate::setting::phase::Phase;
+use quorate_core::command::Command;
 use quorate_core::member::Retention;
-use quorate_core::types::{Revision, Term};
+use quorate_core::types::Revision;
 use std::time::Duration;
 
 const MILLION: Nanos = 1_000_000;
@@ -21,19 +24,33 @@ pub(crate) struct RetentionChecks {
     drift_ppm: u64,
 }
 
+impl Check for RetentionChecks {
+    fn on_member(&mut self, cluster: &ClusterView, _: usize, event: &Event) {
+        if let Event::Published { .. } = event {
+            self.seen.resize(usize::try_from(cluster.newest_revision.0).expect("counts up"), cluster.now);
+            self.check(cluster);
+        }
+    }
+
+    fn on_commit(&mut self, cluster: &ClusterView, entry: &Committed) {
+        if let Command::Compact(compact) = &entry.command
+            && !entry.is_inherited
+            && !cluster.proposed.contains_key(&entry.request)
+        {
+            self.on_auto_compaction(cluster, compact.revision);
+        }
+    }
+
+    fn on_phase(&mut self, cluster: &ClusterView, phase: Phase) {
+        if phase == Phase::Converging {
+            self.check(cluster);
+        }
+    }
+}
+
 impl RetentionChecks {
-    pub fn new(schedule: &Schedule) -> Self {
-        Self { seen: Vec::new(), drift_ppm: schedule.drift_ppm() }
-    }
-
-    /// The newest revision that any member has published.
-    pub fn newest(&self) -> Revision {
-        Revision(self.seen.len() as i64)
-    }
-
-    pub fn on_published(&mut self, revision: Revision, now: Nanos) {
-        let known = self.seen.len().max(usize::try_from(revision.0).expect("counts up"));
-        self.seen.resize(known, now);
+    pub fn new(outline: &Outline) -> Self {
+        Self { seen: Vec::new(), drift_ppm: outline.drift_ppm }
     }
 
     /// The oldest revision that must be readable now; 0 if there is no bound. An implementation of
@@ -77,11 +94,11 @@ impl RetentionChecks {
     }
 
     /// After healing: the leader must have removed the history that is too old.
-    pub fn check(&self, cluster: &mut ClusterView, promoted: (Term, Nanos)) {
+    fn check(&self, cluster: &ClusterView) {
         let leader = cluster.members.alive().find(|member| cluster.members[*member].leads());
         let Some(leader) = leader.filter(|_| cluster.alive_since.is_some()) else { return };
         let slack = SLACK + 2 * cluster.parameters.apply_stall;
-        let since = (cluster.members[leader].running_since, promoted.1);
+        let since = (cluster.members[leader].running_since, cluster.newest_leader.1);
         let compacted_before =
             self.compacted_before(since, cluster.parameters.member.retention, cluster.now, slack);
         let compacted = cluster.members.process(leader).view.compact_revision();
@@ -92,12 +109,12 @@ impl RetentionChecks {
                 "leader {leader} still has history from revision {compacted} on, but must have compacted \
                  to {compacted_before}"
             );
-            cluster.checks.report(Checker::Retention, text);
+            cluster.verdict.report(Checker::Retention, text);
         }
     }
 
     /// Checks a committed compaction that no client requested.
-    pub fn on_auto_compaction(&self, cluster: &mut ClusterView, revision: Revision) {
+    fn on_auto_compaction(&self, cluster: &ClusterView, revision: Revision) {
         let retained_from = self.retained_from(cluster.parameters.member.retention, cluster.now);
         if revision.0 > retained_from {
             let text = about!(
@@ -105,7 +122,7 @@ impl RetentionChecks {
                 "auto-compaction removes history before revision {revision}, but must keep it from \
                  {retained_from} on"
             );
-            cluster.checks.report(Checker::Retention, text);
+            cluster.verdict.report(Checker::Retention, text);
         }
     }
 }

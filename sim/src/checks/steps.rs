@@ -22,26 +22,63 @@ mod responses;
 mod snapshots;
 mod state_syncs;
 
-use crate::checks::invariants::{Checker, Checks};
-use crate::recording::text::about;
-use event::{LogStep, Position, StateStep};
+use crate::checks::check::{Check, ClusterView};
+use crate::engine::checker::Checker;
+use crate::engine::text::about;
+use crate::engine::verdict::Verdict;
+use crate::member::event::{Event, Position};
+use event::{LogStep, StateStep};
 use quorate_core::consensus::Settings;
 use quorate_core::machine::View;
-use quorate_core::member::{
-    LogEffect, LogHalf, LogInput, MemberSettings, StateEffect, StateHalf, StateInput, ToLogHalf, WalDone,
-};
-use quorate_core::types::{MemberId, Now};
+use quorate_core::member::{LogHalf, LogInput, MemberSettings, StateEffect, StateHalf, ToLogHalf, WalDone};
+use quorate_core::types::MemberId;
 use quorate_testkit::MemoryStore;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The checks of each member's newest process.
+#[derive(Debug, Default)]
+pub(crate) struct Steps(BTreeMap<usize, StepChecks>);
+
+impl Check for Steps {
+    fn on_member(&mut self, cluster: &ClusterView, member: usize, event: &Event) {
+        let Some(process) = &cluster.members[member].process else { return };
+        if let Event::Started { settings, .. } = *event {
+            let checks = StepChecks::new(
+                member,
+                settings.clone(),
+                cluster.parameters.member.clone(),
+                &process.log,
+                &process.view,
+            );
+            self.0.insert(member, checks);
+        }
+        let checks = self.0.get_mut(&member).expect("has started");
+        checks.on_log_step(&cluster.verdict, &process.log, event);
+        checks.on_state_step(&cluster.verdict, &process.state, event);
+    }
+
+    fn on_end(&mut self, cluster: &ClusterView) {
+        for member in cluster.members.alive() {
+            let StepChecks { backlog, raft, .. } = &self.0[&member];
+            cluster.verdict.judge(
+                Checker::Cleanup,
+                member,
+                backlog.on_end(&cluster.members.process(member).log, raft),
+            );
+        }
+    }
+}
 
 /// The checks of one process.
 #[derive(Debug)]
-pub(crate) struct StepChecks {
+struct StepChecks {
     member: usize,
     raft: Settings,
     settings: MemberSettings,
     removed: BTreeSet<MemberId>,
     has_failed: bool,
+    /// The state half has asked for the end of the process.
+    is_ending: bool,
     elections: elections::Elections,
     responses: responses::Responses,
     leader: Option<(leader::Leader, read_rounds::ReadRounds)>,
@@ -57,7 +94,7 @@ pub(crate) struct StepChecks {
 }
 
 impl StepChecks {
-    pub fn new(
+    fn new(
         member: usize,
         raft: Settings,
         settings: MemberSettings,
@@ -70,6 +107,7 @@ impl StepChecks {
             settings,
             removed: view.removed().clone(),
             has_failed: false,
+            is_ending: false,
             elections: elections::Elections::new(view.applied().index >= log.status().applied),
             responses: responses::Responses::default(),
             leader: None,
@@ -85,29 +123,17 @@ impl StepChecks {
         }
     }
 
-    /// Runs and checks one step of the log half. Without an input, the step is a flush.
-    pub fn step_log(
-        &mut self,
-        checks: &mut Checks,
-        log: &mut LogHalf,
-        now: Now,
-        input: Option<LogInput>,
-        out: &mut Vec<LogEffect>,
-    ) {
-        let (before, first) = (Position::of(log), out.len());
-        match input.clone() {
-            Some(input) => log.step(now, input, out),
-            None => log.flush(now, out),
-        }
-        match &input {
+    fn on_log_step(&mut self, verdict: &Verdict, log: &LogHalf, event: &Event) {
+        let Event::LogStep { now, input, before, effects } = *event else { return };
+        match input {
             Some(LogInput::State(ToLogHalf::Members(history))) => self.removed.clone_from(&history.removed),
             Some(LogInput::Wal(WalDone::Failed(_))) => self.has_failed = true,
             _ => {}
         }
         let step = &LogStep {
-            now: now.monotonic,
-            input: input.as_ref(),
-            effects: &out[first..],
+            now,
+            input,
+            effects,
             before,
             after: Position::of(log),
             log,
@@ -117,11 +143,11 @@ impl StepChecks {
             has_failed: self.has_failed,
         };
         let member = self.member;
-        let mut note = |checker: Checker, result: Result<(), String>| {
+        let note = |checker: Checker, result: Result<(), String>| {
             if let Err(text) = result {
                 let text = about!([member], "{member} {text} ({step})").with(step.after.term);
                 let text = if checker == Checker::Elections { text } else { text.with(step.after.commit) };
-                checks.report(checker, text.with_all(step.received().map(|envelope| envelope.from)));
+                verdict.report(checker, text.with_all(step.received().map(|envelope| envelope.from)));
             }
         };
         note(Checker::Elections, self.elections.on_step(step));
@@ -144,43 +170,24 @@ impl StepChecks {
         self.backlog.on_step(step);
     }
 
-    /// Runs and checks one step of the state half. Without an input, the step is a flush.
-    pub fn step_state(
-        &mut self,
-        checks: &mut Checks,
-        state: &mut StateHalf<MemoryStore>,
-        now: Now,
-        input: Option<StateInput<MemoryStore>>,
-        out: &mut Vec<StateEffect<MemoryStore>>,
-    ) {
-        let is_flush = input.is_none();
-        let first = out.len();
-        let message = if let Some(StateInput::Log(message)) = &input { Some(message.clone()) } else { None };
-        let stored = if let Some(StateInput::Store(done)) = &input { Some(done.clone()) } else { None };
-        match input {
-            Some(input) => state.step(now, input, out),
-            None => state.flush(now, out),
-        }
+    fn on_state_step(&mut self, verdict: &Verdict, state: &StateHalf<MemoryStore>, event: &Event) {
+        let Event::StateStep { now, is_flush, message, stored, effects } = *event else { return };
         let step = &StateStep {
-            now: now.monotonic,
+            now,
             is_flush,
-            message: message.as_ref(),
-            stored: stored.as_ref(),
-            effects: &out[first..],
+            message,
+            stored,
+            effects,
             state,
             raft: &self.raft,
             settings: &self.settings,
         };
-        checks.judge(Checker::Requests, self.member, self.publication.on_step(step));
-        checks.judge(Checker::Replication, self.member, self.snapshots.on_step(step));
-        checks.judge(Checker::Digests, self.member, self.agreement.on_step(step));
-        if !out.iter().any(|effect| matches!(effect, StateEffect::Fatal(_))) {
-            checks.judge(Checker::StateBehindLog, self.member, self.state_syncs.on_step(step));
+        verdict.judge(Checker::Requests, self.member, self.publication.on_step(step));
+        verdict.judge(Checker::Replication, self.member, self.snapshots.on_step(step));
+        verdict.judge(Checker::Digests, self.member, self.agreement.on_step(step));
+        self.is_ending |= effects.iter().any(|effect| matches!(effect, StateEffect::Fatal(_)));
+        if !self.is_ending {
+            verdict.judge(Checker::StateBehindLog, self.member, self.state_syncs.on_step(step));
         }
-    }
-
-    /// The run is over, and the cluster is idle.
-    pub fn on_end(&self, checks: &mut Checks, log: &LogHalf) {
-        checks.judge(Checker::Cleanup, self.member, self.backlog.on_end(log, &self.raft));
     }
 }

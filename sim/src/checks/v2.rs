@@ -1,15 +1,16 @@
-//! Checks the responses of the v2 API against the committed log, which is replayed through a model of the
+//! Invariants the responses of the v2 API against the committed log, which is replayed through a model of the
 //! tree.
 
 use crate::checks::ensure::ensure;
-use crate::checks::invariants::Checks;
+use crate::checks::invariants::Invariants;
 use crate::clients::v2::{Operation, Outcome, Sessions, V2Call, is_op};
-use crate::recording::text::{Text, about};
+use crate::engine::text::{Text, about};
 use quorate_checker::history::OpId;
 use quorate_core::command::{Alarm, AlarmKind, Command, decode_with_header};
 use quorate_core::types::{RequestId, WallMs};
 use quorate_core::v2::{self, Access, Caller, Change, Event, Guarded, GuardedChange};
-use quorate_testkit::{v2_model::Model, v2_users::Users};
+use quorate_testkit::v2_model::Model;
+use quorate_testkit::v2_users::Users;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The records of a run that are checked at its end.
@@ -29,7 +30,7 @@ enum Entry {
 }
 
 pub(crate) fn recorded(
-    checks: &Checks,
+    logs: &Invariants,
     proposed: &BTreeMap<RequestId, OpId>,
     sessions: Sessions,
     members: usize,
@@ -51,7 +52,7 @@ pub(crate) fn recorded(
         let at = header.time.expect("its leader gave it a time");
         Some(Entry::Change { op, at, request: Box::new(request) })
     };
-    let log = checks.committed_commands().filter_map(entry).collect();
+    let log = logs.committed_commands().filter_map(entry).collect();
     Recorded { ops: sessions.ops, log, fresh: 2 * members as u64 + 1 }
 }
 
@@ -121,7 +122,7 @@ fn judge(op: OpId, result: Result<(), String>) -> Result<(), Text> {
 }
 
 impl Replay<'_> {
-    /// Checks the reads at the current index. The tree changes only together with its index.
+    /// Invariants the reads at the current index. The tree changes only together with its index.
     fn check_reads(&self, reads: &mut BTreeSet<(u64, OpId)>) -> Result<(), Text> {
         let mut due = reads.extract_if(..=(self.model.index(), OpId::MAX), |_| true);
         due.try_for_each(|(index, op)| judge(op, self.check_read(index, &self.recorded.ops[&op])))
@@ -191,7 +192,7 @@ impl Replay<'_> {
     }
 }
 
-/// Checks real-time order: an operation that had returned before another was called comes first, for changes
+/// Invariants real-time order: an operation that had returned before another was called comes first, for changes
 /// in the log and for quorum reads. Other reads of one client at one process must not go back.
 fn check_real_time(recorded: &Recorded) -> Result<(), Text> {
     // From the end of the log: the earliest return of all later entries.

@@ -1,40 +1,97 @@
 //! Runs the clients, and passes their requests to the handlers of a member.
 
-use crate::checks::auth::AuthChecks;
-use crate::checks::leases::LeaseChecks;
-use crate::checks::locks::LockChecks;
+use crate::clients::accounts::Accounts;
 use crate::clients::calls::{CallOptions, call};
 use crate::clients::effect::{Effect, emit};
-use crate::clients::script::ScriptStep;
+use crate::clients::event::ClientEvent;
+use crate::clients::script::{ScriptStep, replay};
 use crate::clients::sessions::{Operation, PROBES, Sessions};
-use crate::clients::v2;
+use crate::clients::timer::ClientTimer;
 use crate::clients::worker::Worker;
-use crate::clients::workload::{Action, ActionResult, Port, Signal};
+use crate::clients::workload::{Action, ActionResult, CLIENTS, Port, Signal, WATCHERS, observe, operate};
+use crate::clients::{sessions, v2};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::{Event, Phase};
+use crate::engine::counters::FaultClass;
 use crate::engine::nodes::post;
-use crate::engine::world::World;
-use crate::faults::schedule::FaultClass;
+use crate::engine::randomness::{Purpose, Rng};
+use crate::member::event::Event;
+use crate::member::world::World;
+use crate::setting::outline::Outline;
+use crate::setting::phase::Phase;
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use quorate_checker::history::{OpId, Outcome, Refused, Request};
-use quorate_core::command::{Alarm, AlarmChange, AlarmKind, Command, prepare};
+use quorate_core::command::{Alarm, AlarmChange, AlarmKind, Command, RequestError, prepare};
 use quorate_core::kv::auth::Caller;
-use quorate_core::member::Body;
+use quorate_core::member::{Body, LogEffect, MemberEvent};
+use quorate_core::watch::HubInput;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The longest pause of a client between two slices of a response.
 const SLICE_PAUSE_MAX: Nanos = 40 * MILLISECOND;
 
-/// The world, its clients, and the checks of their responses.
+/// All clients, and the workers that serve them.
+pub(crate) struct Clients {
+    pub all: Vec<Client>,
+    pub sessions: Sessions,
+    pub v2: v2::Sessions,
+    /// The events that the run has not read yet.
+    pub events: VecDeque<ClientEvent>,
+    accounts: Accounts,
+    /// The worker of each running member.
+    workers: BTreeMap<usize, Worker>,
+}
+
+impl Clients {
+    /// With a `script`, clients execute its steps and nothing else.
+    pub fn start(world: &World, script: Option<&[ScriptStep]>) -> Self {
+        let Outline { seed, mix, .. } = world.outline;
+        let seen = Rc::default();
+        let start = |client: u32| {
+            let port = Port::new(client, Rc::clone(&world.slots_for_clients));
+            let rng = Rng::new(seed, Purpose::Client, u64::from(client));
+            let workload = if let Some(script) = script {
+                let steps = script.iter().filter(|step| step.client == client as usize);
+                replay(port.clone(), steps.cloned().collect()).boxed_local()
+            } else if client < CLIENTS {
+                let lock_rng = Rng::new(seed, Purpose::Turns, u64::from(client));
+                operate(port.clone(), Rc::clone(&seen), rng, lock_rng, world.parameters.workload)
+                    .boxed_local()
+            } else if client < CLIENTS + WATCHERS {
+                observe(port.clone(), Rc::clone(&seen), rng, mix).boxed_local()
+            } else {
+                v2::operate_v2(port.clone(), rng, mix).boxed_local()
+            };
+            port.mailbox.borrow_mut().ends_watches = true;
+            Client::start(world, client as usize, port, workload)
+        };
+        Self {
+            all: (0..CLIENTS + WATCHERS + v2::V2_CLIENTS).map(start).collect(),
+            sessions: Sessions::default(),
+            v2: v2::Sessions::default(),
+            events: VecDeque::new(),
+            accounts: Accounts::new(seed),
+            workers: BTreeMap::new(),
+        }
+    }
+
+    pub fn at<'a>(&'a mut self, world: &'a mut World) -> Frontend<'a> {
+        let Self { all: clients, sessions, v2, events, accounts, workers } = self;
+        Frontend { world, clients, sessions, v2, events, accounts, workers }
+    }
+}
+
+/// The clients at work in a world. Each API has a file of its own in this folder.
 pub(crate) struct Frontend<'a> {
-    pub world: &'a mut World,
-    pub clients: &'a mut [Client],
-    pub sessions: &'a mut Sessions,
-    pub v2: &'a mut v2::Sessions,
-    pub auth: &'a mut AuthChecks,
-    pub leases: &'a mut LeaseChecks,
-    pub locks: &'a mut LockChecks,
+    pub(super) world: &'a mut World,
+    pub(super) clients: &'a mut [Client],
+    pub(super) sessions: &'a mut Sessions,
+    pub(super) v2: &'a mut v2::Sessions,
+    pub(super) events: &'a mut VecDeque<ClientEvent>,
+    pub(super) accounts: &'a mut Accounts,
+    pub(super) workers: &'a mut BTreeMap<usize, Worker>,
 }
 
 pub(crate) struct Client {
@@ -56,22 +113,89 @@ impl Client {
         let resumed = Rc::clone(&has_result);
         world.nodes.spawn_client(async move {
             while (&mut workload).now_or_never().is_none() {
-                post(Event::Mail { client });
+                post(ClientTimer::Mail { client });
                 resumed.notified().await;
             }
-            post(Event::Mail { client });
+            post(ClientTimer::Mail { client });
         });
         Self { port, has_result, timer: 0, has_watched: false }
     }
 }
 
 impl Frontend<'_> {
+    pub fn begin(&mut self) {
+        if self.world.outline.authenticates {
+            self.world.after(self.accounts.first_pause(), ClientTimer::Authorize);
+        }
+    }
+
+    pub fn on_timer(&mut self, timer: ClientTimer) {
+        match timer {
+            ClientTimer::Mail { client } => self.on_mail(client),
+            ClientTimer::Timer { client, number } => self.on_client_timer(client, number),
+            ClientTimer::Request { op, .. } => self.on_request(op),
+            ClientTimer::Reply { op, outcome } => self.on_reply(op, *outcome),
+            ClientTimer::GiveUp { op, leaves } => self.on_give_up(op, leaves),
+            ClientTimer::Leave { member, op } => self.on_leave(member, op),
+            ClientTimer::Release { member, hold, .. } => {
+                drop(hold);
+                self.run_handlers(member);
+            }
+            ClientTimer::HubWake { member, .. } => self.on_hub_wake(member),
+            ClientTimer::LockRequest { member, op } => self.on_lock_request(member, op),
+            ClientTimer::LockReply { op, reply } => self.on_lock_reply(op, reply),
+            ClientTimer::V2Request { op, .. } => self.on_v2_request(op),
+            ClientTimer::V2Reply { op, outcome } => self.on_v2_reply(op, *outcome),
+            ClientTimer::V2GiveUp { op, leaves } => self.on_v2_give_up(op, leaves),
+            ClientTimer::WatchOpen { op, .. } => self.on_watch_open(op),
+            ClientTimer::WatchResponse { op, response } => self.on_stream_response(op, &response),
+            ClientTimer::WatchSignal { op, close, .. } => self.on_watch_signal(op, close),
+            ClientTimer::WatchBroken { op } => self.on_stream_broken(op),
+            ClientTimer::Authorize => self.on_authorize(),
+            ClientTimer::Relief => self.on_relief(),
+            ClientTimer::Disarm => self.on_disarm(),
+        }
+    }
+
+    pub fn on_event(&mut self, member: usize, event: &Event) {
+        match *event {
+            Event::Started { .. } => drop(self.workers.insert(member, Worker::new(self.world, member))),
+            Event::Died { .. } => self.break_connections(member),
+            Event::Published { .. } => {
+                let view = Arc::clone(&self.world.members.process(member).view);
+                self.step_hub(member, HubInput::Published(view));
+            }
+            Event::StateIdle => self.answer_compactions(member),
+            Event::Answered { local_id, op: Some(op), answer } => {
+                self.on_answer(member, local_id, op, answer)
+            }
+            // The maintenance exceeds the quota on purpose.
+            Event::LogEffect(LogEffect::Event(MemberEvent::QuotaExceeded { .. }))
+                if !self.world.is_maintained =>
+            {
+                self.on_quota_exceeded()
+            }
+            _ => {}
+        }
+    }
+
+    fn break_connections(&mut self, member: usize) {
+        let orders: Vec<OpId> =
+            self.sessions.orders.iter().filter(|(_, at)| **at == member).map(|(op, _)| *op).collect();
+        for op in orders {
+            self.end_order(op, &Err(RequestError::outcome_unknown(false)));
+        }
+        for op in self.workers.remove(&member).expect("it has run").calls() {
+            self.sessions.break_call(self.world, op);
+        }
+    }
+
     /// A client waits again, or has ended.
     pub fn on_mail(&mut self, client: usize) {
         let mailbox = Rc::clone(&self.clients[client].port.mailbox);
         let claims = std::mem::take(&mut mailbox.borrow_mut().claims);
         for claim in claims {
-            self.locks.on_claim(&mut self.world.view(), claim);
+            self.events.push_back(ClientEvent::Lock(claim));
         }
         let at_ns = self.world.now;
         let signals: Vec<Signal> = mailbox.borrow_mut().signals.drain(..).collect();
@@ -93,7 +217,7 @@ impl Frontend<'_> {
 
     fn plan_timer(&mut self, client: usize, delay: Nanos) {
         let number = self.clients[client].timer;
-        self.world.after(delay, Event::Timer { client, number });
+        self.world.after(delay, ClientTimer::Timer { client, number });
     }
 
     fn on_action(&mut self, client: usize, action: Action) {
@@ -118,7 +242,7 @@ impl Frontend<'_> {
         }
     }
 
-    pub fn on_timer(&mut self, client: usize, number: u64) {
+    fn on_client_timer(&mut self, client: usize, number: u64) {
         if self.clients[client].timer == number {
             let mut watches = self.sessions.watches.values().rev();
             let waits_for_delivery = self.clients[client].has_watched
@@ -133,13 +257,17 @@ impl Frontend<'_> {
             return;
         };
         if !self.serves(member, incarnation) {
-            return self.world.reply(op, Outcome::Refused(Refused::Other("connection refused".into())));
+            return sessions::reply(
+                self.world,
+                op,
+                Outcome::Refused(Refused::Other("connection refused".into())),
+            );
         }
         let operation = self.sessions.ops.get_mut(&op).expect("just seen");
-        let request = operation.request.take().expect("a request arrives once");
+        let request = operation.request.clone();
         let applied = self.world.members.process(member).view.applied().index;
         operation.read_at = request.is_serializable().then_some(applied);
-        let token = self.auth.token(&mut self.world.view(), member, op, Some(&request));
+        let token = self.token(member, op, Some(&request));
         let options = CallOptions {
             streams_range: op.is_multiple_of(3),
             // With tiny slices, this takes longer than a healed cluster may let a client wait.
@@ -152,13 +280,13 @@ impl Frontend<'_> {
 
     /// A new member serves no clients before it has applied the founding configuration.
     pub fn serves(&self, member: usize, incarnation: u64) -> bool {
-        let (host, founders) = (&self.world.members[member], self.world.schedule.members as u64);
+        let (host, founders) = (&self.world.members[member], self.world.outline.members as u64);
         let process = host.process.as_ref().filter(|_| host.incarnation == incarnation);
         process.is_some_and(|process| process.view.applied().index.0 >= founders)
     }
 
     pub fn worker(&mut self, member: usize) -> &mut Worker {
-        &mut self.world.members.process_mut(member).worker
+        self.workers.get_mut(&member).expect("the member runs")
     }
 
     /// `call` returns its last effect.
@@ -169,8 +297,8 @@ impl Frontend<'_> {
 
     /// The member notices that the client of a call has left.
     pub fn on_leave(&mut self, member: usize, op: OpId) {
-        if let Some(process) = &mut self.world.members[member].process {
-            process.worker.drop_call(op);
+        if let Some(worker) = self.workers.get_mut(&member) {
+            worker.drop_call(op);
             self.run_handlers(member);
         }
     }
@@ -180,7 +308,7 @@ impl Frontend<'_> {
         self.world.fault_counters.mattered(FaultClass::Quota);
         if !std::mem::replace(&mut self.sessions.relief_planned, true) {
             let delay = self.world.rng.long_tail(200 * MILLISECOND, 3 * SECOND);
-            self.world.after(delay, Event::Relief);
+            self.world.after(delay, ClientTimer::Relief);
         }
     }
 
@@ -192,7 +320,7 @@ impl Frontend<'_> {
             self.clients.iter().map(|client| client.port.mailbox.borrow().revision).max().unwrap_or_default();
         let op = self.sessions.next_world_op(PROBES + member as u32);
         self.sessions.invoke(self.world, None, member, op, Request::Compact { revision });
-        self.world.after(SECOND, Event::Disarm);
+        self.world.after(SECOND, ClientTimer::Disarm);
     }
 
     pub fn on_disarm(&mut self) {

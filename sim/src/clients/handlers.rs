@@ -1,13 +1,14 @@
 //! Runs the tasks of a member's worker, and executes their effects.
 
-use crate::checks::invariants::Checker;
 use crate::clients::effect::{self, Effect, ReplySender};
+use crate::clients::event::ClientEvent;
 use crate::clients::frontend::Frontend;
-use crate::engine::event::Event;
-use crate::faults::schedule::Fault;
-use crate::member::host::Compacting;
-use crate::recording::text::about;
-use quorate_checker::history::{OpId, Outcome};
+use crate::clients::sessions;
+use crate::clients::timer::ClientTimer;
+use crate::engine::checker::Checker;
+use crate::engine::text::about;
+use bytes::Bytes;
+use quorate_checker::history::{OpId, Outcome, Response};
 use quorate_core::command::{Command, RequestError, prepare};
 use quorate_core::machine::check_and_prepare;
 use quorate_core::member::{Body, LogInput, Request};
@@ -19,12 +20,12 @@ const POLLS_MAX: usize = 1 << 20;
 impl Frontend<'_> {
     /// Runs until all tasks wait. Then cancels the requests that their handlers have dropped.
     pub fn run_handlers(&mut self, member: usize) {
-        let host = &mut self.world.members[member];
-        let Some(process) = host.process.as_mut() else { return };
+        let host = &self.world.members[member];
+        let (Some(process), Some(worker)) = (&host.process, self.workers.get_mut(&member)) else { return };
         let planned = host.store.fail_read(0);
         host.store.fail_read(planned);
-        process.worker.may_fail_reads |= planned > 0;
-        process.worker.backend.publish(&process.view, process.log.status());
+        worker.may_fail_reads |= planned > 0;
+        worker.backend.publish(&process.view, process.log.status());
         effect::enter(self.world.now);
         for polls in 0_usize.. {
             let Some(op) = self.worker(member).poll_next() else { break };
@@ -44,22 +45,22 @@ impl Frontend<'_> {
         let incarnation = self.world.members[member].incarnation;
         match effect {
             Effect::Spawn(task) => self.worker(member).spawn(op, task),
-            Effect::Sleep(time, hold) => self.world.after(time, Event::Release { member, incarnation, hold }),
+            Effect::Sleep(time, hold) => {
+                self.world.after(time, ClientTimer::Release { member, incarnation, hold })
+            }
             Effect::Propose(command, context, to) => self.propose(member, op, &command, context, to),
             Effect::Request(body, context, to) => self.submit(member, op, body, context, to),
-            Effect::AwaitCompaction(revision, _hold) => {
-                self.world.members.process_mut(member).compacting.push(Compacting { revision, _hold });
-            }
+            Effect::AwaitCompaction(revision, hold) => self.worker(member).compacting.push((revision, hold)),
             Effect::OpenStream(requests) => self.connect_to_hub(member, op, requests),
             Effect::Hub(request) => self.on_hub_request(member, op, request),
             Effect::SliceFailed => self.on_slice_failed(member, op),
             Effect::Reply(outcome) => self.reply(member, op, outcome),
-            Effect::V2Reply(outcome) => self.world.reply_v2(op, *outcome),
+            Effect::V2Reply(outcome) => sessions::reply_v2(self.world, op, *outcome),
             Effect::LockReply(reply) => {
                 let latency = self.world.client_latency();
-                self.world.after(latency, Event::LockReply { op, reply });
+                self.world.after(latency, ClientTimer::LockReply { op, reply });
             }
-            Effect::Claim(claim) => self.locks.on_claim(&mut self.world.view(), claim),
+            Effect::Claim(claim) => self.events.push_back(ClientEvent::Lock(claim)),
             Effect::Queue(event) => self.on_queue_event(op, event),
             Effect::Watched(responses, hold) => self.on_watched(op, responses, hold),
             Effect::StreamEnded => {
@@ -71,7 +72,8 @@ impl Frontend<'_> {
 
     fn propose(&mut self, member: usize, op: OpId, command: &Command, context: Context, to: ReplySender) {
         let (id, process) = (self.world.members[member].id, self.world.members.process(member));
-        let (bytes, bytes_max) = (context.request_bytes, process.worker.server.options().max_request_bytes);
+        let (bytes, bytes_max) =
+            (context.request_bytes, self.workers[&member].server.options().max_request_bytes);
         let prepared = match check_and_prepare(&process.view, id, context.caller, command, bytes, bytes_max) {
             Ok(prepared) => prepared,
             // Half of the permissions are checked only when the command is applied.
@@ -83,17 +85,12 @@ impl Frontend<'_> {
     }
 
     fn submit(&mut self, member: usize, op: OpId, body: Body, context: Context, to: ReplySender) {
-        self.auth.check_caller(&mut self.world.view(), member, op, context.caller);
+        self.events.push_back(ClientEvent::Served { member, op, caller: context.caller });
         let now = self.world.members[member].clock.now(self.world.now).monotonic;
         // A little early, so that the client sees the member's error and not only its own timeout.
         let deadline = context.deadline.map(|deadline| now + (deadline - effect::now()) * 7 / 8);
-        let process = self.world.members.process_mut(member);
-        let local_id = process.open_ticket(Some(op), self.world.checks.committed());
-        process.worker.replies.insert(local_id, to);
-        if let Body::Lease(call) = body {
-            process.pending.get_mut(&local_id).expect("just opened").call = Some((call, self.world.now));
-            self.leases.on_call(self.world.now, call);
-        }
+        let local_id = self.world.members.process_mut(member).open_ticket(Some(op));
+        self.worker(member).replies.insert(local_id, to);
         let request = Request { local_id, deadline, require_leader: context.require_leader, body };
         self.world.send_to_log_half(member, LogInput::Client(request));
     }
@@ -104,19 +101,19 @@ impl Frontend<'_> {
         if let Outcome::Ok { response } = &outcome
             && operation.read_at == Some(self.world.members.process(member).view.applied().index)
         {
-            self.auth.check_response(&mut self.world.view(), member, op, response);
+            let mut keys = Vec::new();
+            shown(response, &mut keys);
+            self.events.push_back(ClientEvent::Shown { member, op, keys });
         }
-        self.world.reply(op, outcome);
+        sessions::reply(self.world, op, outcome);
     }
 
     /// The read of a slice must not fail on an intact store.
     fn on_slice_failed(&mut self, member: usize, op: OpId) {
-        let is_rot = |fault: &Fault| matches!(fault, Fault::RowRot { .. } | Fault::MemoryRot { .. });
-        let has_rot = self.world.schedule.faults.iter().any(|item| is_rot(&item.fault));
-        if !has_rot && !self.worker(member).may_fail_reads {
+        if !self.world.outline.may_rot && !self.worker(member).may_fail_reads {
             let text =
                 about!([member, op], "{member} cannot read the announced key-values of operation {op}");
-            self.world.checks.report(Checker::Chunks, text);
+            self.world.verdict.report(Checker::Chunks, text);
         }
     }
 
@@ -130,8 +127,17 @@ impl Frontend<'_> {
             // An abandoned lock call must still remove its queue key.
             if !in_use.is_empty() && self.worker(member).replies.is_empty() {
                 let text = about!([member], "all clients have left, but {member} still has: {in_use}");
-                self.world.checks.report(Checker::Cleanup, text);
+                self.world.verdict.report(Checker::Cleanup, text);
             }
         }
+    }
+}
+
+/// Collects the keys of all key-values in the response to a read.
+fn shown(response: &Response, keys: &mut Vec<Bytes>) {
+    match response {
+        Response::Range { kvs, .. } => keys.extend(kvs.iter().map(|kv| kv.key.clone().into())),
+        Response::Txn { responses, .. } => responses.iter().for_each(|response| shown(response, keys)),
+        _ => {}
     }
 }

@@ -1,14 +1,16 @@
 //! Hosts the watch hub of a member, and checks its responses when it sends them.
 
-use crate::checks::invariants::Checker;
 use crate::clients::effect::{Effect, emit, sleep};
+use crate::clients::event::ClientEvent;
 use crate::clients::frontend::Frontend;
 use crate::clients::locks::Claim;
+use crate::clients::timer::ClientTimer;
 use crate::clients::worker::HubStream;
+use crate::engine::checker::Checker;
 use crate::engine::clock::{Nanos, SECOND};
-use crate::engine::event::{Event, Phase};
-use crate::faults::schedule::FaultClass;
-use crate::recording::text::about;
+use crate::engine::counters::FaultClass;
+use crate::engine::text::about;
+use crate::setting::phase::Phase;
 use quorate_checker::history::OpId;
 use quorate_core::types::StreamId;
 use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchResponse};
@@ -26,7 +28,7 @@ impl Frontend<'_> {
         let is_delayed = waiter.is_some() && self.world.phase < Phase::Stopping;
         let delay = if is_delayed { self.world.rng.long_tail(1_000, WATCH_DELAY_MAX) } else { 0 };
         if let Some(waiter) = waiter {
-            self.locks.on_claim(&mut self.world.view(), Claim::Waits { member, key: waiter.call.key() });
+            self.events.push_back(ClientEvent::Lock(Claim::Waits { member, key: waiter.call.key() }));
         }
         let forward = async move {
             sleep(delay).await;
@@ -38,7 +40,7 @@ impl Frontend<'_> {
     }
 
     pub fn on_hub_request(&mut self, member: usize, op: OpId, request: HubRequest) {
-        let streams = &mut self.world.members.process_mut(member).worker.hub_streams;
+        let streams = &mut self.worker(member).hub_streams;
         match request {
             HubRequest::Open { stream, responses, full } => {
                 streams.insert(stream, HubStream { responses, full, watches: BTreeMap::new(), newest: op });
@@ -48,14 +50,14 @@ impl Frontend<'_> {
                 // A watch that joins a stream has its operation as its id.
                 let op = if request.watch.0 == 0 { op } else { request.watch.0.cast_unsigned() };
                 streams.get_mut(&stream).expect("it was opened").newest = op;
-                self.auth.callers.insert(op, request.caller);
+                self.events.push_back(ClientEvent::Watches { op, caller: request.caller });
                 self.feed_hub(member, HubInput::Create(stream, request));
             }
             HubRequest::Stream(stream, WatchStreamRequest::Cancel(id)) => {
                 self.feed_hub(member, HubInput::Cancel(stream, id));
                 if let Some(&op) = self.worker(member).hub_streams[&stream].watches.get(&id) {
                     let text = about!([member, op], "{member} does not confirm that watch {op} is cancelled");
-                    self.world.checks.report(Checker::Watch, text);
+                    self.world.verdict.report(Checker::Watch, text);
                 }
             }
             HubRequest::Stream(stream, request) => self.feed_hub(member, request.input(stream)),
@@ -76,7 +78,7 @@ impl Frontend<'_> {
         let mut out = Vec::new();
         let host = &mut self.world.members[member];
         let now = host.clock.now(self.world.now);
-        let hub = &mut host.process.as_mut().expect("runs").hub;
+        let hub = &mut self.workers.get_mut(&member).expect("the member runs").hub;
         let errors = host.faults.hub_read_errors;
         // A slice fails at its first, second or third row.
         let planned = (errors > 0).then(|| host.store.fail_read(1 + errors % 3));
@@ -88,16 +90,16 @@ impl Frontend<'_> {
         }
         if hub.deadline() < now.monotonic {
             let text = about!([member], "the watch hub of {member} keeps an expired deadline");
-            self.world.checks.report(Checker::Effort, text);
+            self.world.verdict.report(Checker::Effort, text);
         }
         self.after_hub(member, out);
     }
 
     pub fn on_hub_wake(&mut self, member: usize) {
         let now = self.world.members[member].clock.now(self.world.now);
-        let process = self.world.members.process_mut(member);
-        process.hub_wake_planned = None;
-        if process.hub.deadline() <= now.monotonic {
+        let worker = self.worker(member);
+        worker.hub_wake_planned = None;
+        if worker.hub.deadline() <= now.monotonic {
             self.step_hub(member, HubInput::<MemoryStore>::Wake);
         } else {
             self.after_hub(member, Vec::new());
@@ -110,16 +112,16 @@ impl Frontend<'_> {
         }
         let host = &mut self.world.members[member];
         let incarnation = host.incarnation;
-        let process = host.process.as_mut().expect("runs");
-        for (id, stream) in &process.worker.hub_streams {
-            let is_full = process.hub.is_over_budget(*id);
+        let worker = self.workers.get_mut(&member).expect("the member runs");
+        for (id, stream) in &worker.hub_streams {
+            let is_full = worker.hub.is_over_budget(*id);
             stream.full.send_if_modified(|full| std::mem::replace(full, is_full) != is_full);
         }
-        let Some(at) = host.clock.when(process.hub.deadline()) else { return };
+        let Some(at) = host.clock.when(worker.hub.deadline()) else { return };
         let at = at.max(self.world.now + 300_000);
-        if process.hub_wake_planned.is_none_or(|planned| planned > at) {
-            process.hub_wake_planned = Some(at);
-            self.world.at(at, Event::HubWake { member, incarnation });
+        if worker.hub_wake_planned.is_none_or(|planned| planned > at) {
+            worker.hub_wake_planned = Some(at);
+            self.world.at(at, ClientTimer::HubWake { member, incarnation });
         }
     }
 
@@ -143,15 +145,15 @@ impl Frontend<'_> {
         stream.responses.send(response);
         let Some(op) = op else {
             let text = format!("responds for watch {watch}, which is not on the stream");
-            return self.world.checks.blame(Checker::Watch, member, text);
+            return self.world.verdict.blame(Checker::Watch, member, text);
         };
-        self.auth.check_keys(&mut self.world.view(), member, op, &keys);
+        self.events.push_back(ClientEvent::Shown { member, op, keys });
     }
 
     /// A watch is rejected as one too many only if it exceeds the limit of its stream or of the hub.
     fn check_watch_limits(&mut self, member: usize, stream: StreamId) {
         self.world.fault_counters.mattered(FaultClass::Tiny);
-        let streams = &self.world.members.process(member).worker.hub_streams;
+        let streams = &self.workers[&member].hub_streams;
         let on_hub: usize = streams.values().map(|stream| stream.watches.len()).sum();
         let (on_stream, limits) = (streams[&stream].watches.len(), &self.world.parameters.hub);
         if on_stream < limits.stream_watches && on_hub < limits.hub_watches {
@@ -159,7 +161,7 @@ impl Frontend<'_> {
                 "rejects a watch as one too many, although its stream has only \
                  {on_stream} and its hub {on_hub}"
             );
-            self.world.checks.blame(Checker::Watch, member, text);
+            self.world.verdict.blame(Checker::Watch, member, text);
         }
     }
 }

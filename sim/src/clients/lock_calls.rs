@@ -1,16 +1,17 @@
 //! The RPCs of Lock and Election. They are not in the history, but the writes of their handlers are.
 
-use crate::checks::invariants::Checker;
 use crate::clients::backend::SimBackend;
 use crate::clients::convert;
 use crate::clients::effect::{Effect, QueueEvent, emit};
+use crate::clients::event::ClientEvent;
 use crate::clients::frontend::Frontend;
 use crate::clients::locks::{Claim, LockCall, LockReply, LockStep, NAME};
 use crate::clients::rpc::{Channel, decode};
 use crate::clients::sessions::LockOperation;
+use crate::clients::timer::ClientTimer;
 use crate::clients::workload::ActionResult;
-use crate::engine::event::Event;
-use crate::recording::text::{Text, about};
+use crate::engine::checker::Checker;
+use crate::engine::text::{Text, about};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_checker::history::OpId;
@@ -36,8 +37,8 @@ impl Frontend<'_> {
             LockOperation { client, member, call, owned, written: None, failed_writes: 0, ended: false };
         self.sessions.locks.insert(op, operation);
         let latency = world.client_latency();
-        world.after(latency, Event::LockRequest { member, op });
-        world.after(call.max_wait, Event::LockReply { op, reply: LockReply::Failed });
+        world.after(latency, ClientTimer::LockRequest { member, op });
+        world.after(call.max_wait, ClientTimer::LockReply { op, reply: LockReply::Failed });
     }
 
     pub fn on_lock_request(&mut self, member: usize, op: OpId) {
@@ -45,7 +46,7 @@ impl Frontend<'_> {
         if ended || !self.serves(member, self.world.members[member].incarnation) {
             return self.sessions.break_call(self.world, op);
         }
-        let token = self.auth.token(&mut self.world.view(), member, op, None);
+        let token = self.token(member, op, None);
         let worker = self.worker(member);
         let channel = worker.connect(op, token, op.is_multiple_of(3).then_some(call.max_wait / 2));
         let reply = send(channel, worker.backend.clone(), op, call);
@@ -59,7 +60,7 @@ impl Frontend<'_> {
             (call.step, owned, command)
             && *txn == remove(&QueueKey { key: call.key(), created })
         {
-            self.locks.on_claim(&mut self.world.view(), Claim::Robbed { created });
+            self.events.push_back(ClientEvent::Lock(Claim::Robbed { created }));
         }
         Some(self.sessions.record_unanswered(self.world.now, member, convert::lock_write(command)))
     }
@@ -78,7 +79,9 @@ impl Frontend<'_> {
     pub fn check_queue_key(&mut self, member: usize, op: OpId) {
         let Some(operation) = self.sessions.locks.get_mut(&op) else { return };
         let process = self.world.members.process(member);
-        let Some(created) = operation.written.take_if(|_| !process.worker.has_tasks(op)) else { return };
+        let Some(created) = operation.written.take_if(|_| !self.workers[&member].has_tasks(op)) else {
+            return;
+        };
         let (status, failed) = (process.log.status(), operation.failed_writes);
         // With a tiny budget and no leader, an attempt can time out before it is proposed.
         let may_lack_room = self.world.parameters.tiny && (failed > 0 || status.leader.is_none());
@@ -93,7 +96,7 @@ impl Frontend<'_> {
                 "{member} ends lock call {op} without success, but leaves its queue key of revision \
                  {created} after {failed} attempts to remove it"
             );
-            self.world.checks.report(Checker::Cleanup, text);
+            self.world.verdict.report(Checker::Cleanup, text);
         }
     }
 
@@ -103,12 +106,12 @@ impl Frontend<'_> {
         let LockOperation { client, member, call, .. } = *operation;
         match reply {
             LockReply::Owns(created) => drop(self.sessions.fencing_tokens.insert(call.lease, created)),
-            LockReply::Failed => self.world.after(0, Event::Leave { member, op }),
+            LockReply::Failed => self.world.after(0, ClientTimer::Leave { member, op }),
             LockReply::Done => {}
         }
         let is_ok = reply != LockReply::Failed;
         self.world.trace.record(|recording| recording.add_any_return(op, is_ok, &format!("{reply:?}")));
-        self.locks.on_claim(&mut self.world.view(), Claim::Ends { key: call.key() });
+        self.events.push_back(ClientEvent::Lock(Claim::Ends { key: call.key() }));
         self.resume_client(client, ActionResult::Lock(reply));
     }
 }

@@ -1,9 +1,8 @@
 //! Draws the requests of clients.
 
 use crate::clients::bulk;
-use crate::clients::mix::Mix;
-use crate::clients::workload::WorkloadShape;
 use crate::engine::randomness::{Purpose, Rng};
+use crate::setting::mix::{Mix, WorkloadShape};
 use quorate_checker::history::{
     Compare, DeleteRange, Key, KeyValue, Keys, OpId, Outcome, Put, Range, Relation, Request, Response,
     SortOrder, SortTarget, Target, Txn, Watch,
@@ -166,7 +165,8 @@ impl<'a> RequestDraw<'a> {
 
     /// `old_permille`: how many of a thousand ranges name a revision.
     fn range(&mut self, old_permille: u64) -> Range {
-        use {SortOrder as Order, SortTarget as By};
+        use SortOrder as Order;
+        use SortTarget as By;
         let mix = self.shape.mix;
         let Self { rng, known, seen, .. } = self;
         let is_searching = rng.permille(300);

@@ -3,7 +3,9 @@
 
 use crate::clients::workload::{Action, ActionResult, Port, Signal};
 use crate::engine::clock::Nanos;
+use crate::recording::trace::SharedTraceLog;
 use serde::{Deserialize, Serialize};
+use std::sync::PoisonError;
 
 /// One step of a client: an action that waits for a result, or a signal that does not.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -49,4 +51,10 @@ pub async fn replay(port: Port, steps: Vec<ScriptStep>) {
         let result = port.perform(action).await;
         port.learn(&result);
     }
+}
+
+/// Takes the steps that a run has recorded.
+pub fn recorded(log: &SharedTraceLog) -> Vec<ScriptStep> {
+    let steps = std::mem::take(&mut log.lock().unwrap_or_else(PoisonError::into_inner).steps);
+    steps.into_iter().map(|step| serde_json::from_value(step).expect("a recorded step")).collect()
 }

@@ -1,11 +1,11 @@
 //! Sessions of clients with members: requests, responses, watch streams, and the recorded history.
 
 use crate::clients::locks::{LockCall, LockReply};
+use crate::clients::timer::ClientTimer;
 use crate::clients::v2;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::Event;
-use crate::engine::world::World;
 use crate::member::members::index_of;
+use crate::member::world::World;
 use quorate_checker::history::{Event as Change, Keys, OpId, Outcome, Record, Request, Watch};
 use quorate_core::types::{LogIndex, RequestId, Revision};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub(crate) struct Operation {
     pub(crate) client: Option<usize>,
     pub(crate) member: usize,
     pub(crate) incarnation: u64,
-    pub(crate) request: Option<Request>,
+    pub(crate) request: Request,
     pub(crate) invoked: Nanos,
     /// The deadline that the client has set, relative to the arrival; `None`: none.
     pub(crate) deadline: Option<Nanos>,
@@ -47,8 +47,8 @@ pub(crate) struct Sessions {
     pub(crate) ops: BTreeMap<OpId, Operation>,
     pub(crate) watches: BTreeMap<OpId, Stream>,
     pub(crate) history: Vec<Record>,
-    /// The operation of every proposed request.
-    pub(crate) proposed: BTreeMap<RequestId, OpId>,
+    /// The member of each open request of an operator.
+    pub(crate) orders: BTreeMap<OpId, usize>,
     /// The member and incarnation to which each client was last connected.
     attached: BTreeMap<u32, (usize, u64)>,
     pub(crate) invoked: u64,
@@ -64,11 +64,12 @@ pub(crate) struct Sessions {
 
 impl Sessions {
     /// Continues the history of a lost cluster. Whether its requests have taken effect is unknown.
-    pub fn continue_from(&mut self, proposed: BTreeMap<RequestId, OpId>, calls: Vec<Record>, ops: u64) {
-        (self.proposed, self.history, self.probes) = (proposed, calls, ops);
+    pub fn continue_from(&mut self, calls: Vec<Record>, ops: u64) {
+        self.history = calls;
+        self.probes = ops;
     }
 
-    pub fn record_call(&mut self, world: &mut World, client: u32, member: usize, op: OpId, request: Request) {
+    pub fn record_call(&mut self, world: &World, client: u32, member: usize, op: OpId, request: Request) {
         let (at, process) = (world.now, (member, world.members[member].incarnation));
         if self.attached.insert(client, process) != Some(process) {
             self.history.push(Record::Attached { client, at, member: member as u64 });
@@ -76,7 +77,7 @@ impl Sessions {
         self.history.push(Record::Invoke { op, client, at, request });
     }
 
-    pub fn record_return(&mut self, world: &mut World, op: OpId, outcome: &Outcome) {
+    pub fn record_return(&mut self, world: &World, op: OpId, outcome: &Outcome) {
         world.trace.record(|recording| recording.add_return(op, outcome));
         self.history.push(Record::Return { op, at: world.now, outcome: outcome.clone() });
     }
@@ -100,18 +101,23 @@ impl Sessions {
         let leaves = client.is_some() && world.rng.permille(world.parameters.cancel_permille);
         let max_wait =
             if leaves { world.rng.long_tail(MILLISECOND, 2 * SECOND) } else { world.parameters.max_wait };
-        let (request, invoked) = (Some(request), world.now);
+        let invoked = world.now;
         let operation = Operation { client, member, incarnation, request, invoked, deadline, read_at: None };
         self.ops.insert(op, operation);
         let latency = world.client_latency();
-        world.after(latency, Event::Request { op });
-        world.after(max_wait, Event::GiveUp { op, leaves });
+        world.after(latency, ClientTimer::Request { member, op });
+        world.after(max_wait, ClientTimer::GiveUp { op, leaves });
     }
 
     /// The next operation id for one of the simulator's own clients.
     pub fn next_world_op(&mut self, client: u32) -> OpId {
         self.probes += 1;
         u64::from(client) * 1_000_000 + self.probes
+    }
+
+    /// Whether the simulator itself has sent the operation.
+    pub const fn is_probe(op: OpId) -> bool {
+        op / 1_000_000 >= PROBES as u64
     }
 
     /// A put by the simulator itself. The history contains it like any other.
@@ -135,10 +141,10 @@ impl Sessions {
     }
 
     /// For the checker, an auto-compaction is an operation without a response.
-    pub fn record_auto_compaction(&mut self, now: Nanos, request: RequestId, revision: Revision) {
+    pub fn record_auto_compaction(&mut self, world: &mut World, request: RequestId, revision: Revision) {
         let compact = Request::Compact { revision: revision.0 };
-        let op = self.record_unanswered(now, index_of(request.member), compact);
-        self.proposed.insert(request, op);
+        let op = self.record_unanswered(world.now, index_of(request.member), compact);
+        world.proposed.insert(request, op);
     }
 
     /// Adds a write that a member makes itself.
@@ -158,21 +164,25 @@ impl Sessions {
     pub fn break_call(&mut self, world: &mut World, op: OpId) {
         let at = world.now + world.client_latency();
         match self.watches.get_mut(&op) {
-            Some(stream) => world.at(stream.next_arrival(at), Event::WatchBroken { op }),
+            Some(stream) => world.at(stream.next_arrival(at), ClientTimer::WatchBroken { op }),
             None if self.locks.contains_key(&op) => {
-                world.at(at, Event::LockReply { op, reply: LockReply::Failed })
+                world.at(at, ClientTimer::LockReply { op, reply: LockReply::Failed })
             }
-            None if v2::is_op(op) => world.reply_v2(op, v2::Outcome::Unknown),
-            None => world.reply(op, Outcome::Unknown),
+            None if v2::is_op(op) => reply_v2(world, op, v2::Outcome::Unknown),
+            None => reply(world, op, Outcome::Unknown),
         }
     }
 }
 
-impl World {
-    pub fn reply(&mut self, op: OpId, outcome: Outcome) {
-        let latency = self.client_latency();
-        self.after(latency, Event::Reply { op, outcome: Box::new(outcome) });
-    }
+/// Sends a response to its client.
+pub(super) fn reply(world: &mut World, op: OpId, outcome: Outcome) {
+    let latency = world.client_latency();
+    world.after(latency, ClientTimer::Reply { op, outcome: Box::new(outcome) });
+}
+
+pub(super) fn reply_v2(world: &mut World, op: OpId, outcome: v2::Outcome) {
+    let latency = world.client_latency();
+    world.after(latency, ClientTimer::V2Reply { op, outcome: Box::new(outcome) });
 }
 
 /// A watch and its stream.

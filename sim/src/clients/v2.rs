@@ -2,10 +2,10 @@
 //!
 //! [`crate::checks::v2`] checks their responses. They are not part of the v3 history.
 
-use crate::clients::mix::Mix;
 use crate::clients::workload::{Action, ActionResult, Port};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Rng;
+use crate::setting::mix::Mix;
 use bytes::Bytes;
 use quorate_checker::history::OpId;
 use quorate_core::v2::{

@@ -3,13 +3,13 @@
 use crate::clients::backend::SimBackend;
 use crate::clients::calls::refusal;
 use crate::clients::effect::Effect;
+use crate::clients::event::ClientEvent;
 use crate::clients::frontend::Frontend;
+use crate::clients::sessions;
+use crate::clients::timer::ClientTimer;
 use crate::clients::v2::{Operation, Outcome, V2Call};
 use crate::clients::workload::ActionResult;
 use crate::engine::clock::{MILLISECOND, SECOND};
-use crate::engine::event::Event;
-use crate::engine::simulation::Simulation;
-use crate::engine::world::World;
 use quorate_checker::history::OpId;
 use quorate_core::v2::{Error, ErrorCode};
 use quorate_web::V2Keys;
@@ -28,8 +28,8 @@ impl Frontend<'_> {
         let operation = Operation { client, member, incarnation, call, invoked, called, ended: None };
         self.v2.ops.insert(op, operation);
         let latency = world.client_latency();
-        world.after(latency, Event::V2Request { op });
-        world.after(max_wait, Event::V2GiveUp { op, leaves });
+        world.after(latency, ClientTimer::V2Request { member, op });
+        world.after(max_wait, ClientTimer::V2GiveUp { op, leaves });
     }
 
     pub fn on_v2_request(&mut self, op: OpId) {
@@ -39,7 +39,7 @@ impl Frontend<'_> {
         }
         let (member, call) = (operation.member, operation.call.clone());
         if !self.serves(member, operation.incarnation) {
-            return self.world.reply_v2(op, Outcome::Refused("connection refused".into()));
+            return sessions::reply_v2(self.world, op, Outcome::Refused("connection refused".into()));
         }
         // The check needs the index from which the client really waits.
         if let V2Call::Wait { from, .. } = &mut self.v2.ops.get_mut(&op).expect("just seen").call
@@ -51,6 +51,19 @@ impl Frontend<'_> {
         let keys =
             V2Keys::new(worker.backend.clone(), &worker.server, worker.connect(op, None, None).connection);
         self.begin_call(member, op, async move { Effect::V2Reply(Box::new(send(&keys, call).await)) });
+    }
+
+    pub fn on_v2_give_up(&mut self, op: OpId, leaves: bool) {
+        let operation = &self.v2.ops[&op];
+        if operation.ended.is_some() {
+            return;
+        }
+        let Operation { member, invoked, .. } = *operation;
+        self.world.after(0, ClientTimer::Leave { member, op });
+        if !leaves {
+            self.events.push_back(ClientEvent::Unanswered { member, op, invoked });
+        }
+        self.on_v2_reply(op, Outcome::Unknown);
     }
 
     pub fn on_v2_reply(&mut self, op: OpId, outcome: Outcome) {
@@ -92,27 +105,5 @@ async fn send(keys: &V2Keys<SimBackend>, call: V2Call) -> Outcome {
         // A forbidden change may be in the log, where the model rejects it, too.
         Error { code: ErrorCode::Unauthorized, .. } => Outcome::Unknown,
         _ => outcome,
-    }
-}
-
-impl World {
-    pub fn reply_v2(&mut self, op: OpId, outcome: Outcome) {
-        let latency = self.client_latency();
-        self.after(latency, Event::V2Reply { op, outcome: Box::new(outcome) });
-    }
-}
-
-impl Simulation {
-    pub fn on_v2_give_up(&mut self, op: OpId, leaves: bool) {
-        let operation = &self.v2.ops[&op];
-        if operation.ended.is_some() {
-            return;
-        }
-        let Operation { member, invoked, .. } = *operation;
-        self.world.after(0, Event::Leave { member, op });
-        if !leaves {
-            self.liveness.check_silence(&mut self.world.view(), op, member, invoked);
-        }
-        self.frontend().on_v2_reply(op, Outcome::Unknown);
     }
 }

@@ -1,19 +1,21 @@
 //! The watches of clients: their streams and deliveries.
 
-use crate::checks::invariants::Checker;
 use crate::clients::effect::{Effect, Hold, wait_for};
 use crate::clients::frontend::Frontend;
 use crate::clients::rpc::decode;
 use crate::clients::sessions::Stream;
+use crate::clients::timer::ClientTimer;
 use crate::clients::workload::{ActionResult, Signal};
+use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, SECOND};
-use crate::engine::event::{Event, Phase};
-use crate::faults::schedule::FaultClass;
-use crate::recording::text::about;
+use crate::engine::counters::FaultClass;
+use crate::engine::text::about;
+use crate::setting::phase::Phase;
 use prost::Message as _;
 use quorate_checker::history::{Delivery, OpId, Outcome, Record, Refused, Request, Response, Watch};
 use quorate_messages::{from_event, revision_of, to_watch};
-use quorate_web::proto::etcdserverpb::{self as pb, WatchResponse, watch_request::RequestUnion};
+use quorate_web::proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_web::proto::etcdserverpb::{self as pb, WatchResponse};
 
 /// How many of a thousand watches join a stream that has other watches, if the member has one.
 const SHARED_PERMILLE: u64 = 500;
@@ -31,7 +33,7 @@ impl Frontend<'_> {
             Stream { client, member, incarnation, first: op, request, drain_delay, ..Stream::default() };
         self.sessions.watches.insert(op, stream);
         let latency = self.world.client_latency();
-        self.world.after(latency, Event::WatchOpen { op });
+        self.world.after(latency, ClientTimer::WatchOpen { member, op });
     }
 
     /// Sometimes a watch joins the stream of another one, as in etcd's client. Such a watch chooses its id; the
@@ -42,7 +44,7 @@ impl Frontend<'_> {
             self.sessions.watch(op).watches.push(op);
             return self.sessions.break_call(self.world, op);
         }
-        let open = &self.world.members.process(member).worker.client_streams;
+        let open = &self.workers[&member].client_streams;
         let other = open.keys().nth(self.world.rng.below(open.len() as u64) as usize).copied();
         let other = other.filter(|_| self.world.rng.permille(SHARED_PERMILLE));
         self.sessions.watch(other.unwrap_or(op)).watches.push(op);
@@ -62,7 +64,7 @@ impl Frontend<'_> {
 
     fn open_stream(&mut self, member: usize, op: OpId) {
         let request = Request::Watch(self.sessions.watch(op).request.clone());
-        let token = self.auth.token(&mut self.world.view(), member, op, Some(&request));
+        let token = self.token(member, op, Some(&request));
         let (sender, requests) = futures::channel::mpsc::unbounded();
         self.worker(member).client_streams.insert(op, sender);
         let channel = self.worker(member).connect(op, token, None);
@@ -79,8 +81,7 @@ impl Frontend<'_> {
     /// Does nothing if the stream of the watch has ended.
     fn send_watch_request(&mut self, op: OpId, request: RequestUnion) {
         let Stream { member, first, .. } = self.sessions.watches[&op];
-        let process = self.world.members[member].process.as_ref();
-        if let Some(stream) = process.and_then(|process| process.worker.client_streams.get(&first)) {
+        if let Some(stream) = self.workers.get(&member).and_then(|worker| worker.client_streams.get(&first)) {
             let _ = stream.unbounded_send(pb::WatchRequest { request_union: Some(request) }.encode_to_vec());
             self.run_handlers(member);
         }
@@ -114,7 +115,8 @@ impl Frontend<'_> {
     fn signal(&mut self, op: OpId, close: bool) {
         self.sessions.watch(op).ended |= close;
         let latency = self.world.client_latency();
-        self.world.after(latency, Event::WatchSignal { op, close });
+        let member = self.sessions.watches[&op].member;
+        self.world.after(latency, ClientTimer::WatchSignal { member, op, close });
     }
 
     /// Passes the responses of a stream to its client, which reads the next ones after a delay.
@@ -124,10 +126,10 @@ impl Frontend<'_> {
         let delay = if is_quick { MILLISECOND } else { stream.drain_delay };
         for response in responses {
             let at = stream.next_arrival(self.world.now + latency);
-            self.world.at(at, Event::WatchResponse { op, response: Box::new(response) });
+            self.world.at(at, ClientTimer::WatchResponse { op, response: Box::new(response) });
         }
         let Stream { member, incarnation, .. } = *stream;
-        self.world.after(delay, Event::Release { member, incarnation, hold });
+        self.world.after(delay, ClientTimer::Release { member, incarnation, hold });
     }
 
     /// Watches are created in the order of their requests. Progress concerns all watches of the stream.
@@ -175,7 +177,7 @@ impl Frontend<'_> {
             true => {
                 let text =
                     about!([op], "watch {op} was cancelled without a reason: {:?}", response.cancel_reason);
-                return self.world.checks.report(Checker::Watch, text);
+                return self.world.verdict.report(Checker::Watch, text);
             }
         };
         self.deliver(op, delivery);

@@ -4,20 +4,25 @@
 //! the removal of one request would change the whole rest of a run.
 
 use crate::clients::backend::SimBackend;
-use crate::clients::effect::{self, ReplySender};
+use crate::clients::effect::{self, Hold, ReplySender};
 use crate::clients::rpc::Channel;
 use crate::clients::tokens;
-use crate::engine::{clock::Nanos, parameters::Parameters};
-use futures::{channel::mpsc::UnboundedSender, future::LocalBoxFuture};
+use crate::engine::clock::Nanos;
+use crate::member::world::World;
+use futures::channel::mpsc::UnboundedSender;
+use futures::future::LocalBoxFuture;
 use quorate_checker::history::OpId;
 use quorate_core::member::LocalRequestId;
-use quorate_core::types::{StreamId, WatchId};
+use quorate_core::types::{Revision, StreamId, WatchId};
+use quorate_core::watch::Hub;
+use quorate_testkit::MemoryStore;
 use quorate_web::backend::watch_stream::ResponseSender;
 use quorate_web::{Options, Origin, Routes, ServerContext, V2Access, grpc_data_routes};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
-use std::{fmt, time::Duration};
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// An operation, and a number: 0 for the call itself, or that of a task that the call has started.
@@ -45,6 +50,10 @@ pub struct Worker {
     pub hub_streams: BTreeMap<StreamId, HubStream>,
     /// A handler has run while a read error was planned.
     pub may_fail_reads: bool,
+    pub hub: Hub<MemoryStore>,
+    pub hub_wake_planned: Option<Nanos>,
+    /// The revision of each applied compaction whose handler waits for its end.
+    pub compacting: Vec<(Revision, Hold)>,
 }
 
 /// The hub's end of a watch stream.
@@ -58,8 +67,12 @@ pub struct HubStream {
 }
 
 impl Worker {
-    pub fn new(backend: SimBackend, parameters: &Parameters, seed: u64, now: Nanos) -> Self {
-        effect::enter(now);
+    pub fn new(world: &World, member: usize) -> Self {
+        effect::enter(world.now);
+        let parameters = &world.parameters;
+        let seed = world.outline.seed;
+        let process = world.members.process(member);
+        let backend = SimBackend::new(Arc::clone(&process.view), process.log.status());
         let roomy = Options::default();
         let options = Options {
             election_timeout: Duration::from_nanos(parameters.election),
@@ -87,6 +100,13 @@ impl Worker {
             client_streams: BTreeMap::new(),
             hub_streams: BTreeMap::new(),
             may_fail_reads: false,
+            hub: Hub::new(
+                parameters.hub,
+                Arc::clone(&process.view),
+                world.members[member].clock.now(world.now),
+            ),
+            hub_wake_planned: None,
+            compacting: Vec::new(),
         }
     }
 

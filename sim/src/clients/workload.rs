@@ -2,20 +2,18 @@
 //! [`Port`].
 
 use crate::clients::locks::{Claim, LockCall, LockReply, use_lock, use_session};
-use crate::clients::mix::Mix;
 use crate::clients::requests::{LONG_LEASES, RequestDraw, Seen, lease_request, new_watch};
 use crate::clients::v2;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::randomness::Rng;
+use crate::setting::mix::{Mix, WorkloadShape};
 use quorate_checker::history::{Delivery, OpId, Outcome, Refused, Request, Response, Watch};
 use serde::{Deserialize, Serialize};
-use std::{
-    cell::{Cell, RefCell},
-    collections::VecDeque,
-    future::poll_fn,
-    rc::Rc,
-    task::Poll,
-};
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::Poll;
 
 /// Clients that send requests. In addition, [`WATCHERS`] clients watch.
 pub const CLIENTS: u32 = 8;
@@ -148,16 +146,6 @@ impl Port {
     pub fn is_stopping(&self) -> bool {
         self.mailbox.borrow().stopping
     }
-}
-
-/// The parameters of a run's workload.
-#[derive(Clone, Copy, Debug)]
-pub struct WorkloadShape {
-    /// The maximum pause between two operations of a client.
-    pub pause: Nanos,
-    pub write_permille: u64,
-    pub value_bytes: u64,
-    pub mix: Mix,
 }
 
 /// A client that sends requests until the run stops it.

@@ -2,8 +2,8 @@
 //! disturbances.
 
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::counters::FaultClass;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::faults::schedule::FaultClass;
 use bytes::Bytes;
 use quorate_core::consensus::{Message, RaftMessage};
 
@@ -99,6 +99,8 @@ pub struct Network {
     disturbances: Vec<Disturbance>,
     /// `None`: no link has a bandwidth limit.
     pub slow: Option<SlowLink>,
+    /// The time that every message takes in addition, while latencies are measured.
+    pub added_delay: Nanos,
     /// When each connection of the slow link is free again.
     busy_until: Vec<Nanos>,
     /// The newest arrival on each connection: unless reordered, messages arrive in the order in which they
@@ -132,6 +134,7 @@ impl Network {
             rng: Rng::new(seed, Purpose::Network, 0),
             disturbances: Vec::new(),
             slow: None,
+            added_delay: 0,
             busy_until: vec![0; all],
             in_order: vec![0; all],
             latest: vec![0; all],
@@ -145,11 +148,6 @@ impl Network {
 
     pub fn disturb(&mut self, disturbance: Disturbance) {
         self.disturbances.push(disturbance);
-    }
-
-    /// Loses all messages on these links.
-    pub fn cut_links(&mut self, id: u64, class: FaultClass, links: Links) {
-        self.disturb(Disturbance { id, class, links, permille: 1_000, delay: 0 });
     }
 
     pub fn remove_disturbance(&mut self, id: u64) {
@@ -254,7 +252,13 @@ mod tests {
     #[test]
     fn a_one_way_cut_stops_one_direction_only() {
         let mut network = Network::new(1);
-        network.cut_links(1, FaultClass::OneWay, link(0, 1));
+        network.disturb(Disturbance {
+            id: 1,
+            class: FaultClass::OneWay,
+            links: link(0, 1),
+            permille: 1_000,
+            delay: 0,
+        });
         assert_eq!(network.send(0, 0, 1, 100, false).cause, Some(FaultClass::OneWay));
         assert!(network.send(0, 1, 0, 100, false).arrivals[0].is_some());
         network.remove_disturbance(1);

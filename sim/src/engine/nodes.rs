@@ -4,17 +4,27 @@
 //! stands still while madsim pauses its node.
 
 use crate::engine::clock::Nanos;
-use crate::engine::event::Event;
 use crate::engine::tasks;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::TimeHandle;
+use std::any::Any;
 use std::cell::{OnceCell, RefCell};
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::future::poll_fn;
 use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
-use std::{collections::VecDeque, future::poll_fn};
 
-/// Handles an event at a time, on the node of a member or (`None`) on the node for faults and operators.
-type Handler = Rc<OnceCell<Box<dyn Fn(Nanos, Option<usize>, Event)>>>;
+/// An event that waits for its time. Each part of the simulator has its own type, and the run tells them apart.
+pub(crate) trait Timed: Any + Debug {
+    /// The member whose process must run for this event, and its incarnation (`None`: any).
+    fn runs_in(&self) -> Option<(usize, Option<u64>)> {
+        None
+    }
+}
+
+/// Handles an event at a time.
+type Handler = Rc<OnceCell<Box<dyn Fn(Nanos, Box<dyn Timed>)>>>;
 
 thread_local! {
     /// The queues of all nodes, by their rank.
@@ -23,12 +33,15 @@ thread_local! {
 
 /// Passes an event from a task to the simulation, in the same nanosecond. The events of older tasks come
 /// first, so that the random order of madsim's polls has no effect.
-pub(crate) fn post(event: Event) {
-    let rank = event.runs_in().map_or(0, |(member, _)| member + 1);
-    if let Some(queue) = QUEUES.with_borrow(|queues| queues[rank].upgrade()) {
+pub(crate) fn post(event: impl Timed) {
+    if let Some(queue) = QUEUES.with_borrow(|queues| queues[rank(&event)].upgrade()) {
         let now = queue.borrow().clock.elapsed().as_secs();
-        queue.borrow_mut().push(now, tasks::running(), event);
+        queue.borrow_mut().push(now, tasks::running(), Box::new(event));
     }
+}
+
+fn rank(event: &impl Timed) -> usize {
+    event.runs_in().map_or(0, |(member, _)| member + 1)
 }
 
 pub(crate) struct Nodes {
@@ -44,7 +57,7 @@ impl Nodes {
     }
 
     /// Must be called before the first task runs.
-    pub fn handle_with(&self, handler: impl Fn(Nanos, Option<usize>, Event) + 'static) {
+    pub fn handle_with(&self, handler: impl Fn(Nanos, Box<dyn Timed>) + 'static) {
         assert!(self.handler.set(Box::new(handler)).is_ok(), "a world runs once");
     }
 
@@ -52,8 +65,8 @@ impl Nodes {
         self.by_rank.push(Node::new(self.by_rank.len(), &self.handler));
     }
 
-    pub fn plan(&self, at: Nanos, member: Option<usize>, event: Event) {
-        self.by_rank[member.map_or(0, |member| member + 1)].queue.borrow_mut().push(at, 0, event);
+    pub fn plan(&self, at: Nanos, event: impl Timed) {
+        self.by_rank[rank(&event)].queue.borrow_mut().push(at, 0, Box::new(event));
     }
 
     pub fn spawn_client(&self, task: impl Future<Output = ()> + 'static) {
@@ -68,7 +81,7 @@ impl Nodes {
         tasks::kill(id);
         runtime.restart(id);
         (node.handle, node.is_paused) = (runtime.get_node(id).expect("nodes are never removed"), false);
-        node.start(Some(member), &self.handler);
+        node.start(&self.handler);
     }
 
     /// Returns whether the node has changed.
@@ -95,11 +108,11 @@ impl Node {
         let queue = EventQueue { events: VecDeque::new(), clock: TimeHandle::current(), rank, task: None };
         let node = Self { handle: tasks::create_node(), queue: Rc::new(queue.into()), is_paused: false };
         QUEUES.with_borrow_mut(|queues| queues.push(Rc::downgrade(&node.queue)));
-        node.start(rank.checked_sub(1), handler);
+        node.start(handler);
         node
     }
 
-    fn start(&self, member: Option<usize>, handler: &Handler) {
+    fn start(&self, handler: &Handler) {
         let (queue, handler, mut is_new) = (Rc::clone(&self.queue), Rc::clone(handler), true);
         let task = poll_fn(move |context| {
             let task = queue.borrow_mut().task.take().filter(|_| !is_new);
@@ -109,7 +122,7 @@ impl Node {
                 let now = queue.borrow().clock.elapsed().as_secs();
                 let pop = || queue.borrow_mut().events.pop_front_if(|first| first.order.0 <= now);
                 while let Some(planned) = pop() {
-                    handler.get().expect("the world runs")(now, member, *planned.event);
+                    handler.get().expect("the world runs")(now, planned.event);
                 }
             }
             queue.borrow_mut().task = task.or_else(|| Some(context.waker().clone()));
@@ -124,7 +137,7 @@ struct Planned {
     /// The time and the posting task. Equal events keep the order of their arrival.
     order: (Nanos, u64),
     has_timer: bool,
-    event: Box<Event>,
+    event: Box<dyn Timed>,
 }
 
 /// The planned events of a node. An event gets its timer once it is the next, so madsim has few timers.
@@ -137,8 +150,8 @@ struct EventQueue {
 }
 
 impl EventQueue {
-    fn push(&mut self, at: Nanos, posting_task: u64, event: Event) {
-        let new = Planned { order: (at, posting_task), has_timer: false, event: Box::new(event) };
+    fn push(&mut self, at: Nanos, posting_task: u64, event: Box<dyn Timed>) {
+        let new = Planned { order: (at, posting_task), has_timer: false, event };
         let position = self.events.partition_point(|planned| planned.order <= new.order);
         self.events.insert(position, new);
         if self.events[0].order.0 == at {
@@ -158,17 +171,26 @@ impl EventQueue {
 mod tests {
     use super::*;
 
+    #[derive(Debug)]
+    struct Tick(Option<usize>);
+
+    impl Timed for Tick {
+        fn runs_in(&self) -> Option<(usize, Option<u64>)> {
+            self.0.map(|member| (member, None))
+        }
+    }
+
     #[test]
     fn a_pause_delays_events_and_a_kill_ends_tasks() {
         let times = Rc::new(RefCell::new(Vec::new()));
         tasks::block_on(1, async {
             let (mut nodes, times) = (Nodes::new(1), Rc::clone(&times));
-            nodes.handle_with(move |now, _, _| times.borrow_mut().push(now));
+            nodes.handle_with(move |now, _| times.borrow_mut().push(now));
             for at in [1, 11, 31] {
-                nodes.plan(at, Some(0), Event::Operate);
+                nodes.plan(at, Tick(Some(0)));
                 tasks::spawn_on(&nodes.by_rank[1].handle, async move {
                     tasks::sleep(at + 1).await;
-                    post(Event::Operate);
+                    post(Tick(None));
                 });
             }
             for is_paused in [false, true, false] {

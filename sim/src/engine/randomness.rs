@@ -3,7 +3,8 @@
 //! everything else.
 
 use crate::engine::clock::Nanos;
-use quorate_core::{cluster::lineage::NewLineage, types::LineageId};
+use quorate_core::cluster::lineage::NewLineage;
+use quorate_core::types::LineageId;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 
@@ -30,6 +31,7 @@ pub enum Purpose {
     LostStates = 17,
     Scenario = 18,
     Site = 19,
+    Faults = 20,
 }
 
 /// A moment lasts 2 to this power of nanoseconds, about a millisecond.

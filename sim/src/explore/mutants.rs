@@ -2,9 +2,8 @@
 
 use super::search::Search;
 use super::states::Stop;
-use crate::campaign::mutants::Mutants;
-use crate::campaign::{CLEAN, VIOLATION};
-use crate::checks::invariants::Checker::{self, CommittedIsDurable, ElectionSafety, LeaderCompleteness};
+use crate::engine::checker::Checker::{self, CommittedIsDurable, ElectionSafety, LeaderCompleteness};
+use crate::engine::verdict::{CLEAN, VIOLATION};
 use anstream::println;
 
 const EXPECTED: &[(&str, &str, Checker)] = &[
@@ -24,10 +23,10 @@ const EXPECTED: &[(&str, &str, Checker)] = &[
 ///
 /// # Errors
 /// A scope above is invalid.
-pub fn find_mutants(mutants: &Mutants) -> Result<u8, String> {
+pub fn find_mutants(plant: impl Fn(&str) -> Result<String, String>) -> Result<u8, String> {
     let mut code = CLEAN;
     for (mutant, scope, expected) in EXPECTED {
-        mutants.plant(mutant)?;
+        plant(mutant)?;
         let mut search = Search::new(scope.parse()?);
         match search.run() {
             Err(Stop::Broken((checker, _))) if checker == *expected => {
@@ -40,6 +39,6 @@ pub fn find_mutants(mutants: &Mutants) -> Result<u8, String> {
             }
         }
     }
-    mutants.remove();
+
     Ok(code)
 }

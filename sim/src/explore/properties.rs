@@ -1,7 +1,8 @@
 //! The safety properties of Raft (Figure 3), checked in every explored state.
 
 use super::host::MEMBERS;
-use crate::checks::invariants::{Checker, is_quorum};
+use crate::checks::invariants::is_quorum;
+use crate::engine::checker::Checker;
 use quorate_core::consensus::{Configuration, Entry};
 use quorate_core::types::{MemberId, Term};
 

@@ -7,7 +7,7 @@ use super::host::{Event, Host, MEMBERS, Output, Pace};
 use super::network::{MessageId, Messages, Network};
 use super::properties::{Broken, Facts};
 use super::scope::Scope;
-use crate::checks::invariants::Checker;
+use crate::engine::checker::Checker;
 use std::collections::{BTreeMap, HashMap};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -6,7 +6,7 @@ use super::properties::{Commit, Facts, History, check};
 use super::scope::{NAMED, Scope};
 use super::search::Search;
 use super::states::{StateId, Step};
-use crate::checks::invariants::Checker;
+use crate::engine::checker::Checker;
 use quorate_core::consensus::{Entry, Payload};
 use quorate_core::types::{LogId, LogIndex, Term};
 

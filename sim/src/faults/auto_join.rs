@@ -3,23 +3,30 @@
 //! A simulated host has one id and one URL. So each applicant gets a new host, which takes the *seat* of the
 //! lost one. Sponsors see all hosts of a seat at the same URL.
 
-use crate::checks::invariants::Checker;
+use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::{Event, Phase};
+use crate::engine::counters::FaultClass;
 use crate::engine::network::MEMBERS_MAX;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::engine::world::World;
-use crate::faults::control::Control;
-use crate::faults::schedule::{Arrival, Fault, FaultClass, Scenario, Schedule};
+use crate::engine::text::{Text, about};
+use crate::faults::Fault;
+use crate::faults::inject::{Inject, Script};
+use crate::faults::scenarios::Scenario;
+use crate::faults::scene::{Action, Scene};
+use crate::faults::schedule::Schedule;
+use crate::member::event::Event;
+use crate::member::handshake::roster;
 use crate::member::members::{index_of, peer_urls};
-use crate::recording::text::{Text, about};
+use crate::setting::outline::Outline;
+use crate::setting::phase::Phase;
 use quorate_core::cluster::auto_join::{
     Applicant, Application, Decision, JoinReply, Plan, graduation, id_to_keep, sponsor,
 };
-use quorate_core::cluster::joining::Place;
 use quorate_core::member::Body;
 use quorate_core::types::{ClusterId, MemberId, Monotonic};
-use std::{collections::BTreeMap, time::Duration};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// How many of a thousand suitable runs have arrivals instead of an operator.
 const UNATTENDED_PERMILLE: u64 = 250;
@@ -29,6 +36,52 @@ const ROUND: Nanos = 300 * MILLISECOND;
 const TWIN_LIFE: Nanos = 5 * SECOND;
 const NEWCOMERS_MAX: usize = 3;
 
+/// Processes join by themselves. `voter` selects one of the current voters, modulo their number.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AutoJoin {
+    pub arrival: Arrival,
+    pub voter: usize,
+}
+
+impl Inject for AutoJoin {
+    const CLASS: FaultClass = FaultClass::AutoJoin;
+
+    fn describe(&self) -> Text {
+        let Self { arrival, .. } = *self;
+        format!("{arrival}").into()
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        let Self { arrival, .. } = *self;
+        scene.script::<Arrivals>().arrive(
+            scene,
+            *self,
+            if matches!(arrival, Arrival::TwoWiped | Arrival::TwoNew) { 2 } else { 1 },
+        );
+    }
+
+    fn outline(&self, outline: &mut Outline) {
+        outline.reconfigures = true;
+    }
+}
+
+/// The processes of [`AutoJoin`]. A disk is lost only if a quorum remains.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
+pub enum Arrival {
+    #[display("a member returns with an empty disk")]
+    Wiped,
+    #[display("two members return with empty disks")]
+    TwoWiped,
+    #[display("a member returns with damaged files")]
+    Damaged,
+    /// Their flags list only themselves and the voter.
+    #[display("two new processes join by themselves")]
+    TwoNew,
+    /// An empty process has the flags of the voter, which keeps running.
+    #[display("a second process has the flags of a running member")]
+    Twin,
+}
+
 pub(crate) fn draw(schedule: &mut Schedule) {
     let mut rng = Rng::new(schedule.seed, Purpose::Schedule, 9);
     if !schedule.reconfigures() || schedule.lost_quorum_ms.is_some() || !rng.permille(UNATTENDED_PERMILLE) {
@@ -37,17 +90,18 @@ pub(crate) fn draw(schedule: &mut Schedule) {
     for item in &mut schedule.faults {
         // These faults remove members, or rely on the data of all others.
         if item.fault.may_lose_data()
-            || matches!(item.fault, Fault::OldCopy { .. } | Fault::LoseStates { .. })
+            || matches!(item.fault, Fault::OldCopy(_) | Fault::LoseStates(_))
             || matches!(item.fault, Fault::Scenario(Scenario::RivalChanges { .. }))
         {
             let all = [Arrival::Wiped, Arrival::TwoWiped, Arrival::Damaged, Arrival::TwoNew, Arrival::Twin];
-            item.fault = Fault::AutoJoin { arrival: *rng.pick(&all), voter: rng.below(60) as usize };
+            item.fault =
+                Fault::AutoJoin(AutoJoin { arrival: *rng.pick(&all), voter: rng.below(60) as usize });
         }
     }
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Arrivals {
+struct Arrivals {
     /// The host that answers at each seat.
     seats: Vec<usize>,
     /// The hosts that do not vote yet.
@@ -69,172 +123,187 @@ struct Newcomer {
     applicant: Option<Applicant>,
 }
 
-impl Arrivals {
-    pub fn on_fault(&mut self, control: &mut Control, arrival: Arrival, voter: usize) {
-        if self.seats.is_empty() {
-            self.seats.extend(0..control.world.schedule.members);
-            control.world.after(ROUND, Event::Apply);
-        }
-        let count = if matches!(arrival, Arrival::TwoWiped | Arrival::TwoNew) { 2 } else { 1 };
-        if control.world.members.len() + count > MEMBERS_MAX || self.newcomers.len() + count > NEWCOMERS_MAX {
-            return;
-        }
-        let free = self.seats.len();
-        for _ in 0..count {
-            let members = &control.world.members;
-            let intact: Vec<usize> = members.voters().into_iter().filter(|of| !members[*of].lost).collect();
-            let agrees = |of: &usize| members.agrees(*of);
-            let may_lose = intact.iter().all(agrees) && (intact.len() - 1) * 2 > members.voters().len();
-            let (site, host) = (intact[voter % intact.len()], members.len());
-            let damaged = (arrival == Arrival::Damaged).then_some(members[site].id);
-            let Some(mut seat) = self.seats.iter().position(|holder| *holder == site) else { return };
-            let (mut listed, mut until) = (Vec::from_iter(0..free), Nanos::MAX);
-            match arrival {
-                Arrival::Twin => until = control.world.now + TWIN_LIFE,
-                Arrival::TwoNew => {
-                    listed = vec![seat, free, free + 1];
-                    seat = self.seats.len();
-                    self.seats.push(host);
-                }
-                _ if may_lose => {
-                    control.kill(site, None);
-                    control.world.lose(site, "a new process applies for its seat");
-                    self.seats[seat] = host;
-                }
-                _ => return,
-            }
-            control.world.add_host();
-            control.world.restart_after(host, MILLISECOND);
-            let replaces = seat < free;
-            let newcomer =
-                Newcomer { seat, listed, site, replaces, stored: damaged, damaged, until, applicant: None };
-            self.newcomers.insert(host, newcomer);
+impl Script for Arrivals {
+    fn on_event(&mut self, scene: &mut Scene, member: usize, event: &Event) {
+        if let Event::Applies = event {
+            self.on_start(scene, member);
         }
     }
 
-    /// A process starts without entries. Returns false if an operator has added its member.
-    pub fn on_start(&mut self, world: &mut World, member: usize) -> bool {
-        let Some(own) = self.newcomers.get_mut(&member) else { return false };
-        let id = world.members[member].id;
+    fn unfinished(&self) -> Option<Text> {
+        let (&member, own) = self.newcomers.first_key_value()?;
+        Some(about!([member], "{member} has not become a voter by itself, at seat {}", own.seat))
+    }
+}
+
+impl Arrivals {
+    fn arrive(&mut self, scene: &mut Scene, fault: AutoJoin, count: usize) {
+        if self.seats.is_empty() {
+            self.seats.extend(0..scene.outline.members);
+            plan_round(scene);
+        }
+        if scene.members.len() + count <= MEMBERS_MAX && self.newcomers.len() + count <= NEWCOMERS_MAX {
+            let free = self.seats.len();
+            (0..count).for_each(|_| {
+                scene.then(move |scene| scene.script::<Self>().add_newcomer(scene, fault, free))
+            });
+        }
+    }
+
+    /// `free`: the first seat that no member had when the fault began.
+    fn add_newcomer(&mut self, scene: &mut Scene, AutoJoin { arrival, voter }: AutoJoin, free: usize) {
+        let members = &scene.world.members;
+        let intact: Vec<usize> = members.voters().into_iter().filter(|of| !members[*of].lost).collect();
+        let may_lose =
+            intact.iter().all(|of| members.agrees(*of)) && (intact.len() - 1) * 2 > members.voters().len();
+        let site = intact[voter % intact.len()];
+        let host = members.len();
+        let damaged = (arrival == Arrival::Damaged).then_some(members[site].id);
+        let Some(mut seat) = self.seats.iter().position(|holder| *holder == site) else { return };
+        let mut listed = Vec::from_iter(0..free);
+        let mut until = Nanos::MAX;
+        match arrival {
+            Arrival::Twin => until = scene.now + TWIN_LIFE,
+            Arrival::TwoNew => {
+                listed = vec![seat, free, free + 1];
+                seat = self.seats.len();
+                self.seats.push(host);
+            }
+            _ if may_lose => {
+                scene.act(Action::Lose { member: site, why: "a new process applies for its seat" });
+                self.seats[seat] = host;
+            }
+            _ => return,
+        }
+        scene.add_host();
+        scene.change(host, |host| host.applies = true);
+        scene.start_after(host, MILLISECOND);
+        let replaces = seat < free;
+        self.newcomers.insert(
+            host,
+            Newcomer { seat, listed, site, replaces, stored: damaged, damaged, until, applicant: None },
+        );
+    }
+
+    /// A process starts without entries.
+    fn on_start(&mut self, scene: &Scene, member: usize) {
+        let Some(own) = self.newcomers.get_mut(&member) else { return };
+        let id = scene.members[member].id;
         let (kept, stored) = (id_to_keep(own.stored, own.damaged), own.stored.replace(id));
         if kept != stored.filter(|stored| *stored == id) {
             let text = format!("must use one new id, but keeps {kept:?} of {stored:?}");
-            world.checks.blame(Checker::Membership, member, text);
+            scene.verdict.blame(Checker::Membership, member, text);
         }
         let cluster = ClusterId(own.listed.iter().map(|seat| 1_u64 << *seat).sum());
         let plan = own.damaged.is_none().then_some(Plan { cluster, restores: false });
         let others = own.listed.iter().filter(|seat| **seat != own.seat).map(|seat| vec![seat.to_string()]);
-        let timeout = Duration::from_nanos(world.parameters.election);
-        own.applicant = Some(Applicant::new(id, others.collect(), plan, timeout, now(world)));
-        true
+        let timeout = Duration::from_nanos(scene.parameters.election);
+        own.applicant = Some(Applicant::new(id, others.collect(), plan, timeout, now(scene)));
     }
 
-    /// Lets each newcomer take one step. Returns those that start now.
-    pub fn on_round(&mut self, world: &mut World) -> Vec<(usize, Place)> {
-        let (voters, mut places) = (world.members.voters(), Vec::new());
-        let is_gone = |of: &usize| !world.members.is_member(*of) && !self.newcomers.contains_key(of);
+    /// Lets each newcomer take one step.
+    fn on_round(&mut self, scene: &mut Scene) {
+        let voters = scene.members.voters();
+        let is_gone = |of: &usize| !scene.members.is_member(*of) && !self.newcomers.contains_key(of);
         if let Some(member) = self.seats.iter().copied().find(is_gone) {
-            world.checks.blame(Checker::Membership, member, "has its data, but is removed");
+            scene.verdict.blame(Checker::Membership, member, "has its data, but is removed");
         }
         for member in Vec::from_iter(self.newcomers.keys().copied()) {
             let own = &self.newcomers[&member];
             if voters.contains(&member) && own.applicant.is_some() {
-                world.checks.blame(Checker::Promotion, member, "counts for the quorum, but has no data");
+                scene.verdict.blame(Checker::Promotion, member, "counts for the quorum, but has no data");
             } else if voters.contains(&member) {
-                world.fault_counters.mattered(FaultClass::AutoJoin);
+                scene.fault_counters.mattered(FaultClass::AutoJoin);
                 self.newcomers.remove(&member);
-            } else if world.now > own.until {
+            } else if scene.now > own.until {
                 self.newcomers.remove(&member);
-            } else if let Some(process) = &world.members[member].process {
-                let change = graduation(world.members[member].id, &process.view.members(), own.listed.len());
+            } else if let Some(process) = &scene.world.members[member].process {
+                let change = graduation(scene.members[member].id, &process.view.members(), own.listed.len());
                 if let Some(change) = change {
-                    world.send_internal_request(member, Body::Reconfigure(change));
+                    scene.submit(member, Body::Reconfigure(change));
                 }
             } else {
-                places.extend(self.apply(world, member).map(|place| (member, place)));
+                self.apply(scene, member);
             }
         }
-        if world.phase == Phase::Chaos || !self.newcomers.is_empty() {
-            world.after(ROUND, Event::Apply);
+        if scene.phase == Phase::Chaos || !self.newcomers.is_empty() {
+            plan_round(scene);
         }
-        places
     }
 
-    fn apply(&mut self, world: &mut World, member: usize) -> Option<Place> {
+    fn apply(&mut self, scene: &mut Scene, member: usize) {
         let mut round = Vec::new();
-        let contacts = self.newcomers[&member].applicant.as_ref()?.contacts();
+        let Some(contacts) = self.newcomers[&member].applicant.as_ref().map(Applicant::contacts) else {
+            return;
+        };
         // The changes of all sponsors together could fill the leader's queue.
-        let proposer = world.members[member].rng.pick(&contacts).clone();
+        let proposer = scene.rng.pick(&contacts).clone();
         for urls in contacts {
             let holder = self.seats[urls[0].parse::<usize>().expect("a seat")];
-            let reply = self.answer(world, member, holder, urls == proposer || world.phase != Phase::Chaos);
+            let reply = self.answer(scene, member, holder, urls == proposer || scene.phase != Phase::Chaos);
             round.push((urls, reply));
         }
-        let own = self.newcomers.get_mut(&member)?;
-        let decision = own.applicant.as_mut()?.decide(&round, now(world));
-        world.log(|| about!([member], "{member} applies for seat {}: {decision:?}", own.seat));
-        let rng = &mut world.members[member].rng;
-        let crashes = world.phase == Phase::Chaos && rng.permille(CRASH_PERMILLE);
-        let delay = rng.long_tail(MILLISECOND / 10, ROUND);
+        let own = self.newcomers.get_mut(&member).expect("just seen");
+        let decision = own.applicant.as_mut().expect("just seen").decide(&round, now(scene));
+        scene.log(|| about!([member], "{member} applies for seat {}: {decision:?}", own.seat));
+        let crashes = scene.phase == Phase::Chaos && scene.rng.permille(CRASH_PERMILLE);
+        let delay = scene.rng.long_tail(MILLISECOND / 10, ROUND);
         match decision {
             Decision::Join(place) => {
                 own.applicant = None;
+                scene.act(Action::Join(member, Box::new(place)));
                 if crashes {
-                    world.kill_after(member, delay, delay);
+                    scene.kill_after(member, delay, delay);
                 }
-                return Some(place);
             }
             // Other processes must live long enough to agree to a new cluster.
-            Decision::Wait(_) if crashes && own.damaged.is_some() => world.restart_after(member, delay),
+            Decision::Wait(_) if crashes && own.damaged.is_some() => scene.start_after(member, delay),
             Decision::Wait(_) => {}
             Decision::Found | Decision::ChangeId => {
                 let text = format!("is new to a living cluster, but decides {decision:?}: {round:?}");
-                world.checks.blame(Checker::Membership, member, text);
+                scene.verdict.blame(Checker::Membership, member, text);
             }
         }
-        None
     }
 
-    fn answer(&self, world: &mut World, member: usize, holder: usize, proposes: bool) -> JoinReply {
+    fn answer(&self, scene: &mut Scene, member: usize, holder: usize, proposes: bool) -> JoinReply {
         if let Some(other) = self.newcomers.get(&holder).and_then(|other| other.applicant.as_ref()) {
-            return other.reply(now(world));
+            return other.reply(now(scene));
         }
-        let (own, host) = (&self.newcomers[&member], &world.members[holder]);
-        let is_cut = world.network.cut(own.site, holder).or(world.network.cut(holder, own.site)).is_some();
+        let (own, host) = (&self.newcomers[&member], &scene.world.members[holder]);
+        let is_cut = scene.network.cut(own.site, holder).or(scene.network.cut(holder, own.site)).is_some();
         // This replaces the linearizable read of a real sponsor.
         let is_current =
-            host.process.as_ref().is_some_and(|run| *run.view.configuration() == world.members.configuration);
+            host.process.as_ref().is_some_and(|run| *run.view.configuration() == scene.members.configuration);
         if is_cut || host.paused > 0 || !is_current {
             return JoinReply::Wait("does not answer".into());
         }
-        let id = world.members[member].id;
+        let id = scene.members[member].id;
         let application = Application {
             member: id,
             name: format!("m{id}"),
             peer_urls: peer_urls(id, 0),
             ..Application::default()
         };
-        let mut roster = world.roster(holder);
+        let mut roster = roster(scene, holder);
         for known in roster.members.iter_mut().filter(|known| own.replaces && index_of(known.id) == own.site)
         {
             known.name.clone_from(&application.name);
             known.peer_urls.clone_from(&application.peer_urls);
         }
-        match sponsor(&application, (self.seats[own.seat] == member).then_some(id), world.cluster, &roster) {
-            Ok(change) if proposes => world.send_internal_request(holder, Body::Reconfigure(change)),
+        match sponsor(&application, (self.seats[own.seat] == member).then_some(id), scene.cluster, &roster) {
+            Ok(change) if proposes => scene.submit(holder, Body::Reconfigure(change)),
             Ok(_) => {}
             Err(reply) => return reply,
         }
         JoinReply::Wait("asks the leader".into())
     }
-
-    /// Why the cluster is not whole yet.
-    pub fn unfinished(&self) -> Option<Text> {
-        let (&member, own) = self.newcomers.first_key_value()?;
-        Some(about!([member], "{member} has not become a voter by itself: {own:?}"))
-    }
 }
 
-fn now(world: &World) -> Monotonic {
-    Monotonic::default() + Duration::from_nanos(world.now)
+fn now(scene: &Scene) -> Monotonic {
+    Monotonic::default() + Duration::from_nanos(scene.now)
+}
+
+fn plan_round(scene: &mut Scene) {
+    scene.after(ROUND, |scene| scene.script::<Arrivals>().on_round(scene));
 }

@@ -1,60 +1,160 @@
 //! Clocks that drift or jump.
 
 use crate::engine::clock::MILLISECOND;
-use crate::engine::event::Job;
-use crate::engine::world::World;
-use crate::faults::schedule::{Fault, FaultClass};
-use crate::member::host::Half;
+use crate::engine::counters::FaultClass;
+use crate::engine::text::{Text, about};
+use crate::faults::inject::{Inject, Script};
+use crate::faults::scene::{Action, Scene};
+use crate::member::event::Event;
+use crate::setting::outline::Outline;
 use quorate_core::consensus::Role;
+use quorate_core::member::{LogEffect, MemberEvent};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-#[derive(Debug, Default)]
-pub(crate) struct ClockFaults {
-    /// The last fault that changed each member's wall clock.
-    walls: BTreeMap<usize, FaultClass>,
+/// Both clocks of the member run fast or slow by `ppm` millionths.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClockDrift {
+    pub member: usize,
+    pub ppm: i64,
+    pub ms: u64,
 }
 
-impl ClockFaults {
-    pub fn on_fault(&mut self, world: &mut World, fault: &Fault) {
-        match *fault {
-            Fault::ClockDrift { member, ppm, .. } => set_drift(world, member, ppm),
-            Fault::LeaseDrift { ppm, .. } => {
-                for member in 0..world.members.len() {
-                    let sign = if member.is_multiple_of(2) { 1 } else { -1 };
-                    set_drift(world, member, sign * ppm.cast_signed());
-                }
-            }
-            Fault::ClockOffset { member, wall_ms } | Fault::ClockStep { member, wall_ms } => {
-                world.members[member].clock.step_wall(wall_ms);
-                self.walls.insert(member, fault.class());
-            }
-            Fault::ClockStrobe { member, wall_ms, period_ms, .. } => {
-                world.members[member].clock.strobe_wall(world.now, wall_ms, period_ms * MILLISECOND);
-                self.walls.insert(member, fault.class());
-            }
-            _ => unreachable!("{fault:?} changes no clock"),
-        }
+impl Inject for ClockDrift {
+    const CLASS: FaultClass = FaultClass::ClockDrift;
+
+    fn describe(&self) -> Text {
+        let Self { member, ppm, .. } = *self;
+        about!([member], "the clocks of {member} drift by {:+} %", ppm / 10_000)
     }
 
-    pub fn end_strobe(&mut self, world: &mut World, member: usize) {
-        world.members[member].clock.end_strobe();
-        self.walls.retain(|of, class| (*of, *class) != (member, FaultClass::ClockStrobe));
+    fn begin(&self, scene: &mut Scene) {
+        let Self { member, ppm, ms } = *self;
+        scene.script::<WrongClocks>();
+        drift(scene, member, ppm, ms);
     }
 
-    pub fn on_role_changed(&self, world: &mut World, member: usize, role: Role) {
-        if let Some(class) = self.walls.get(&member).filter(|_| role == Role::Leader) {
-            world.fault_counters.mattered(*class);
-        }
-        let drifts = world.members[member].clock.drift_ppm() != 0;
-        world.fault_counters.mattered_if(FaultClass::ClockDrift, drifts);
+    fn outline(&self, outline: &mut Outline) {
+        outline.drift_ppm = outline.drift_ppm.max(self.ppm.unsigned_abs());
     }
 }
 
-/// Changes the rate of a member's clock, and plans its next wake-up again.
-pub(super) fn set_drift(world: &mut World, member: usize, ppm: i64) {
-    world.members[member].clock.set_drift(world.now, ppm);
-    if let Some(process) = world.members[member].process.as_mut() {
-        process.wake_planned[Half::Log as usize] = None;
-        world.plan(member, 0, Job::Wake { half: Half::Log });
+/// All clocks drift, alternately fast and slow, so that leases run at another rate under each new leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LeaseDrift {
+    pub ppm: u64,
+    pub ms: u64,
+}
+
+impl Inject for LeaseDrift {
+    const CLASS: FaultClass = FaultClass::LeaseDrift;
+
+    fn describe(&self) -> Text {
+        let Self { ppm, .. } = *self;
+        format!("all clocks drift by {} %, fast or slow", ppm / 10_000).into()
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        let Self { ppm, ms } = *self;
+        for member in 0..scene.members.len() {
+            let sign = if member.is_multiple_of(2) { 1 } else { -1 };
+            drift(scene, member, sign * ppm.cast_signed(), ms);
+        }
+    }
+
+    fn outline(&self, outline: &mut Outline) {
+        outline.drift_ppm = outline.drift_ppm.max(self.ppm);
+    }
+}
+
+fn drift(scene: &mut Scene, member: usize, ppm: i64, ms: u64) {
+    scene.act(Action::Drift { member, ppm });
+    scene.end_after(ms, move |scene| scene.act(Action::Drift { member, ppm: 0 }));
+}
+
+/// The wall clock is wrong by `wall_ms`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClockOffset {
+    pub member: usize,
+    pub wall_ms: i64,
+}
+
+impl Inject for ClockOffset {
+    const CLASS: FaultClass = FaultClass::ClockOffset;
+
+    fn describe(&self) -> Text {
+        let Self { member, wall_ms } = *self;
+        about!([member], "the wall clock of {member} is wrong by {wall_ms:+} ms")
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        let Self { member, wall_ms } = *self;
+        scene.script::<WrongClocks>().0.insert(member, Self::CLASS);
+        scene.change(member, move |host| host.clock.step_wall(wall_ms));
+    }
+}
+
+/// The wall clock jumps by `wall_ms`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClockStep {
+    pub member: usize,
+    pub wall_ms: i64,
+}
+
+impl Inject for ClockStep {
+    const CLASS: FaultClass = FaultClass::ClockStep;
+
+    fn describe(&self) -> Text {
+        let Self { member, wall_ms } = *self;
+        about!([member], "the wall clock of {member} jumps by {wall_ms:+} ms")
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        let Self { member, wall_ms } = *self;
+        scene.script::<WrongClocks>().0.insert(member, Self::CLASS);
+        scene.change(member, move |host| host.clock.step_wall(wall_ms));
+    }
+}
+
+/// The wall clock jumps ahead and back, again and again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClockStrobe {
+    pub member: usize,
+    pub wall_ms: i64,
+    pub period_ms: u64,
+    pub ms: u64,
+}
+
+impl Inject for ClockStrobe {
+    const CLASS: FaultClass = FaultClass::ClockStrobe;
+
+    fn describe(&self) -> Text {
+        let Self { member, wall_ms, .. } = *self;
+        about!([member], "the wall clock of {member} keeps jumping by {wall_ms:+} ms and back")
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        let Self { member, wall_ms, period_ms, ms } = *self;
+        scene.script::<WrongClocks>().0.insert(member, Self::CLASS);
+        let now = scene.now;
+        scene.change(member, move |host| host.clock.strobe_wall(now, wall_ms, period_ms * MILLISECOND));
+        scene.end_after(ms, move |scene| {
+            scene.script::<WrongClocks>().0.retain(|of, class| (*of, *class) != (member, Self::CLASS));
+            scene.change(member, |host| host.clock.end_strobe());
+        });
+    }
+}
+
+/// The last fault that changed each member's wall clock. This only counts the faults that matter.
+#[derive(Default)]
+struct WrongClocks(BTreeMap<usize, FaultClass>);
+
+impl Script for WrongClocks {
+    fn on_event(&mut self, scene: &mut Scene, member: usize, event: &Event) {
+        let Event::LogEffect(LogEffect::Event(MemberEvent::RoleChanged { role, .. })) = event else { return };
+        if let Some(class) = self.0.get(&member) {
+            scene.mattered_if(*class, *role == Role::Leader);
+        }
+        scene.mattered_if(ClockDrift::CLASS, scene.members[member].clock.drift_ppm() != 0);
     }
 }

@@ -1,102 +1,147 @@
 //! Faults that wait for an election: storms of kills, and transfers of the leadership.
 
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::{Event, Phase};
-use crate::engine::world::World;
-use crate::faults::schedule::{Fault, FaultClass};
-use quorate_core::consensus::{Envelope, Message, RaftMessage};
+use crate::engine::counters::FaultClass;
+use crate::engine::text::{Text, about};
+use crate::faults::inject::{Inject, Script};
+use crate::faults::network::deafen;
+use crate::faults::scene::{Action, Scene};
+use crate::member::event::Event;
+use quorate_core::consensus::{Message, RaftMessage};
 use quorate_core::member::Body;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// In a storm ([`Fault::Storm`]), each new leader is killed soon after its election. The number of appends
-/// with entries that it can still send is drawn below this bound.
+/// A leader in a storm can still send a number of appends with entries that is drawn below this bound.
 const STORM_APPENDS: u64 = 4;
 
-#[derive(Debug, Default)]
-pub(crate) struct LeaderFaults {
+/// The next `times` leaders die at most `most_ms` after their election, and only their first few appends
+/// are sent. This produces the case of figure 8 in the Raft paper.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Storm {
+    pub times: u64,
+    pub most_ms: u64,
+}
+
+impl Inject for Storm {
+    const CLASS: FaultClass = FaultClass::Storm;
+
+    fn describe(&self) -> Text {
+        let Self { times, .. } = *self;
+        format!("the next {times} leaders will die soon after their election").into()
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        let Self { times, most_ms } = *self;
+        let mut storm = scene.script::<Storming>();
+        storm.left = times;
+        storm.delay_max = most_ms * MILLISECOND;
+        storm.victims = 0;
+        if let Some(member) = scene.members.iter().position(|host| host.leads()) {
+            storm.kill_new_leader(scene, member);
+        }
+    }
+}
+
+#[derive(Default)]
+struct Storming {
     /// How many more new leaders will be killed, and the maximum delay after each election.
-    storm: (u64, Nanos),
-    storm_victims: u64,
+    left: u64,
+    delay_max: Nanos,
+    victims: u64,
     /// The appends with entries that each victim (member and incarnation) can still send.
     appends_left: BTreeMap<(usize, u64), u64>,
-    transfer_to: Option<(usize, Nanos)>,
 }
 
-impl LeaderFaults {
-    pub const fn is_storming(&self) -> bool {
-        self.storm.0 > 0
-    }
-
-    pub fn on_healed(&mut self) {
-        self.storm = (0, 0);
-        self.appends_left.clear();
-    }
-
-    /// Returns true if the message must not be sent.
-    pub fn on_message(&mut self, world: &World, from: usize, envelope: &Envelope) -> bool {
-        // Transfers to a preferred member fail, so that the same leader has to try again.
-        if matches!(envelope.message, Message::Raft(RaftMessage::TimeoutNow)) {
-            let has_priorities = !world.parameters.priorities.is_empty();
-            return world.schedule.mix.rare_messages && has_priorities && world.phase == Phase::Chaos;
+impl Script for Storming {
+    fn on_event(&mut self, scene: &mut Scene, member: usize, event: &Event) {
+        match event {
+            _ if event.is_election() => self.kill_new_leader(scene, member),
+            Event::Durable(write) => scene.mattered_if(
+                FaultClass::SlowStorm,
+                self.left > 0 && write.slowed && write.carries.hard_state,
+            ),
+            Event::Leaving { envelope, .. } => {
+                let has_entries = matches!(&envelope.message, Message::Raft(RaftMessage::Append { entries, .. }) if !entries.is_empty());
+                match self
+                    .appends_left
+                    .get_mut(&(member, scene.members[member].incarnation))
+                    .filter(|_| has_entries)
+                {
+                    Some(0) => scene.act(Action::Intercept(None)),
+                    Some(left) => *left -= 1,
+                    None => {}
+                }
+            }
+            _ => {}
         }
-        let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message else { return false };
-        match self.appends_left.get_mut(&(from, world.members[from].incarnation)) {
-            Some(left) if !entries.is_empty() => std::mem::replace(left, left.saturating_sub(1)) == 0,
-            _ => false,
-        }
     }
 
-    /// During a storm, kills a leader shortly after its election.
-    fn kill_new_leader(&mut self, world: &mut World, member: usize) {
-        if self.storm.0 == 0 {
+    fn on_healed(&mut self) {
+        *self = Self::default();
+    }
+}
+
+impl Storming {
+    fn kill_new_leader(&mut self, scene: &mut Scene, member: usize) {
+        if self.left == 0 {
             return;
         }
-        self.storm.0 -= 1;
-        if world.members.iter().any(|host| !host.faults.slow.is_empty()) {
-            world.fault_counters.fired(FaultClass::SlowStorm);
+        self.left -= 1;
+        if scene.members.iter().any(|host| !host.faults.slow.is_empty()) {
+            scene.fault_counters.fired(FaultClass::SlowStorm);
         }
-        self.storm_victims += 1;
-        world.fault_counters.mattered_if(FaultClass::Storm, self.storm_victims > 1);
-        let host = &mut world.members[member];
-        let at = host.rng.below(self.storm.1);
-        let down = host.rng.long_tail(20 * MILLISECOND, 1_500 * MILLISECOND);
-        self.appends_left.insert((member, host.incarnation), host.rng.below(STORM_APPENDS));
-        world.kill_after(member, at, down);
+        self.victims += 1;
+        scene.mattered_if(Storm::CLASS, self.victims > 1);
+        let delay = scene.rng.below(self.delay_max);
+        let down = scene.rng.long_tail(20 * MILLISECOND, 1_500 * MILLISECOND);
+        self.appends_left.insert((member, scene.members[member].incarnation), scene.rng.below(STORM_APPENDS));
+        scene.kill_after(member, delay, down);
+    }
+}
+
+/// Leadership is transferred. If `deaf_ms` is above 0, the old leader receives no messages for that long
+/// and may believe that it still leads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Transfer {
+    pub target: usize,
+    pub deaf_ms: u64,
+}
+
+impl Inject for Transfer {
+    const CLASS: FaultClass = FaultClass::Transfer;
+
+    fn describe(&self) -> Text {
+        let Self { target, deaf_ms } = *self;
+        about!(
+            [target],
+            "leadership is transferred to {target}, and the old leader receives nothing for {deaf_ms} ms"
+        )
     }
 
-    pub fn begin_storm(&mut self, world: &mut World, times: u64, most_ms: u64) {
-        self.storm = (times, most_ms * MILLISECOND);
-        self.storm_victims = 0;
-        let leader = (0..world.members.len()).find(|member| world.members[*member].leads());
-        if let Some(member) = leader {
-            self.kill_new_leader(world, member);
-        }
-    }
-
-    pub fn transfer(&mut self, world: &mut World, item: usize, target: usize, deaf_ms: u64) {
-        let id = world.members[target].id;
-        let leads = |member: &usize| world.members[*member].leads() && *member != target;
-        let Some(leader) = (0..world.members.len()).find(leads) else { return };
-        self.transfer_to = Some((target, world.now + 2 * world.parameters.election));
-        let body = if world.rng.permille(500) { Body::Transfer(id) } else { Body::HandOver };
-        world.send_internal_request(leader, body);
+    fn begin(&self, scene: &mut Scene) {
+        let Self { target, deaf_ms } = *self;
+        let leads = |member: &usize| scene.members[*member].leads() && *member != target;
+        let Some(leader) = (0..scene.members.len()).find(leads) else { return };
+        scene.script::<Transferring>().0 = Some((target, scene.now + 2 * scene.parameters.election));
+        let body =
+            if scene.rng.permille(500) { Body::Transfer(scene.members[target].id) } else { Body::HandOver };
+        scene.submit(leader, body);
         if deaf_ms > 0 {
-            deafen(world, item, leader, deaf_ms);
-        }
-    }
-
-    pub fn on_elected(&mut self, world: &mut World, member: usize) {
-        self.kill_new_leader(world, member);
-        if self.transfer_to.is_some_and(|(target, until)| target == member && until >= world.now) {
-            world.fault_counters.mattered(FaultClass::Transfer);
-            self.transfer_to = None;
+            deafen(scene, leader, deaf_ms);
         }
     }
 }
 
-/// Lets the member miss all messages for `ms`.
-pub(super) fn deafen(world: &mut World, item: usize, member: usize, ms: u64) {
-    world.fault_counters.fired(FaultClass::OneWay);
-    world.disturb(item as u64, &Fault::OneWay { member, inbound: true, ms });
-    world.after(ms * MILLISECOND, Event::FaultEnd { item });
+/// The target of the last transfer, and the time by which its election counts as the effect.
+#[derive(Default)]
+struct Transferring(Option<(usize, Nanos)>);
+
+impl Script for Transferring {
+    fn on_event(&mut self, scene: &mut Scene, member: usize, event: &Event) {
+        let succeeds = |(target, until): &mut (usize, Nanos)| {
+            event.is_election() && *target == member && *until >= scene.now
+        };
+        scene.mattered_if(Transfer::CLASS, self.0.take_if(succeeds).is_some());
+    }
 }

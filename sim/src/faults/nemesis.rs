@@ -1,15 +1,20 @@
 //! Draws a schedule from a seed. Each seed uses only a random part of the fault classes (swarm testing),
 //! because a mixture of all classes can hide bugs that a few classes would trigger together.
 
-use crate::clients::mix::Mix;
-use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::faults::schedule::{Change, Directory, Fault, Schedule, ScheduledFault, SlowReturn};
+use crate::faults::directories::{self, Directory};
+use crate::faults::operator::Change;
+use crate::faults::schedule::{CHAOS_BEGIN_MS, Schedule, ScheduledFault, SlowReturn};
 use crate::faults::snapshots::RECEIVER_PHASES;
-use crate::faults::{auto_join, illness, lost_quorum, lost_states, old_copy, operator, scenarios};
-use crate::member::start;
+use crate::faults::{
+    ApplyReadError, BitRot, Bridge, Chain, ClockDrift, ClockOffset, ClockStep, ClockStrobe, Compaction,
+    DelayTail, DiskFull, Duplicate, Fault, FsyncError, JournalRot, Kill, KillAll, KillTogether, LeaseDrift,
+    LogRot, LoseSync, Loss, MemoryRot, Mislay, OneWay, Pause, ReadError, ReceiverKill, Reconfigure, Reorder,
+    RowRot, SenderKill, SlowCpu, SlowDisk, SnapshotCut, SnapshotFlip, Star, Storm, Stutter, Symmetric, Tiny,
+    Transfer, Wipe, auto_join, illness, lost_quorum, lost_states, old_copy, operator, scenarios,
+};
+use crate::setting::mix::Mix;
 
-const CHAOS_BEGIN_MS: u64 = 2_000;
 const CHAOS_END_MS: u64 = 46_000;
 /// The minimum number of faults per run, without those that are added below.
 const FAULTS_MIN: u64 = 12;
@@ -60,7 +65,7 @@ pub fn schedule(seed: u64) -> Schedule {
     condemned.truncate((members - 1) / 2);
     let stormy = rng.permille(STORMY_PERMILLE);
     if stormy || rng.permille(300) {
-        faults.push(ScheduledFault { at_ms: 0, fault: Fault::Tiny });
+        faults.push(ScheduledFault { at_ms: 0, fault: Fault::Tiny(Tiny {}) });
     }
     if stormy {
         faults.extend([4_000, 18_000, 32_000].map(|at_ms| ScheduledFault { at_ms, fault: storm(&mut rng) }));
@@ -80,10 +85,18 @@ pub fn schedule(seed: u64) -> Schedule {
     faults.sort_by_key(|item| item.at_ms);
     let standing_cut = rng.permille(STANDING_CUT_PERMILLE).then(|| standing_cut(&mut rng, members));
     let late_return = rng.permille(LATE_RETURN_PERMILLE).then(|| rng.below(members as u64) as usize);
-    let needs_snapshots =
-        late_return.is_some() || faults.iter().any(|item| item.fault.class().is_of_snapshots());
+    let needs_snapshots = late_return.is_some()
+        || faults.iter().any(|item| {
+            matches!(
+                item.fault,
+                Fault::SnapshotCut(_)
+                    | Fault::SnapshotFlip(_)
+                    | Fault::SenderKill(_)
+                    | Fault::ReceiverKill(_)
+            )
+        });
     let slow_return =
-        slow_return(seed, members).filter(|_| faults.iter().all(|item| item.fault != Fault::Tiny));
+        slow_return(seed, members).filter(|_| faults.iter().all(|item| item.fault != Fault::Tiny(Tiny {})));
     let short_log = needs_snapshots || rng.permille(500) || slow_return.is_some();
     if standing_cut.is_none() && rng.permille(RECONFIGURING_PERMILLE) {
         reconfigure(&mut rng, &mut faults);
@@ -91,7 +104,7 @@ pub fn schedule(seed: u64) -> Schedule {
         keep_rotting(&mut rng, &condemned, &mut faults);
     }
     scenarios::draw(seed, members, &mut faults);
-    start::draw(seed, members, &condemned, &mut faults);
+    directories::draw(seed, members, &condemned, &mut faults);
     old_copy::draw(seed, members, &mut faults);
     faults.sort_by_key(|item| item.at_ms);
     let lost_quorum_ms = lost_quorum::draw(seed, &faults);
@@ -112,33 +125,14 @@ pub fn schedule(seed: u64) -> Schedule {
         ..Schedule::default()
     };
     // Large data would fill a small quota for good, and would not fit through a slow link.
-    let has_room = slow_return.is_none() && Parameters::draw(&schedule).member.quota_bytes.is_none();
+    let has_room = slow_return.is_none() && schedule.parameters().member.quota_bytes.is_none();
     schedule.mix = Mix::draw(seed, has_room);
-    add_to_some(&mut schedule, 1, 200, |member, rng| Fault::Mislay {
-        member,
-        directory: Directory::BadLogCopy,
-        down_ms: rng.long_tail(50, 2_000),
-    });
+    Fault::draw_each(&mut schedule);
     overlap_repair(&mut schedule, condemned[0]);
-    add_to_some(&mut schedule, 3, 1_000, |member, _| Fault::Inspect { member });
-    add_to_some(&mut schedule, 4, 500, |member, rng| Fault::HubReadError {
-        member,
-        times: rng.between(3, 30),
-    });
     auto_join::draw(&mut schedule);
     illness::draw(&mut schedule);
     schedule.faults.sort_by_key(|item| item.at_ms);
     schedule
-}
-
-/// Adds a fault of a random member to `permille` of a thousand runs. Each `stream` has its own numbers.
-fn add_to_some(schedule: &mut Schedule, stream: u64, permille: u64, fault: fn(usize, &mut Rng) -> Fault) {
-    let mut rng = Rng::new(schedule.seed, Purpose::Schedule, stream);
-    if rng.permille(permille) {
-        let at_ms = rng.between(CHAOS_BEGIN_MS, CHAOS_END_MS - 4_000);
-        let member = rng.below(schedule.members as u64) as usize;
-        schedule.faults.push(ScheduledFault { at_ms, fault: fault(member, &mut rng) });
-    }
 }
 
 /// Deletes the state of a member shortly before a membership change or the loss of the quorum.
@@ -148,7 +142,7 @@ fn overlap_repair(schedule: &mut Schedule, member: usize) {
     for item in &schedule.faults {
         match item.fault {
             // These faults rely on the states of all other members.
-            Fault::Reconfigure(Change::Replace { .. }) | Fault::OldCopy { .. } => return,
+            Fault::Reconfigure(Reconfigure(Change::Replace { .. })) | Fault::OldCopy(_) => return,
             Fault::Reconfigure(_) => moments.push(item.at_ms),
             _ => {}
         }
@@ -156,7 +150,7 @@ fn overlap_repair(schedule: &mut Schedule, member: usize) {
     moments.retain(|at_ms| (CHAOS_BEGIN_MS..CHAOS_END_MS).contains(at_ms));
     if !moments.is_empty() && rng.permille(OVERLAPPING_PERMILLE) {
         let at_ms = *rng.pick(&moments) - rng.long_tail(30, 600);
-        let fault = Fault::Mislay { member, directory: Directory::State, down_ms: 20 };
+        let fault = Fault::Mislay(Mislay { member, directory: Directory::State, down_ms: 20 });
         schedule.faults.push(ScheduledFault { at_ms, fault });
     }
 }
@@ -166,10 +160,12 @@ fn overlap_repair(schedule: &mut Schedule, member: usize) {
 fn power_cuts(seed: u64, faults: &[ScheduledFault]) -> Vec<ScheduledFault> {
     let mut rng = Rng::new(seed, Purpose::Disk, u64::MAX);
     let cut = |item: &ScheduledFault| match item.fault {
-        Fault::FsyncError { member, down_ms } if rng.permille(700) => {
+        Fault::FsyncError(FsyncError { member, down_ms }) if rng.permille(700) => {
             let at_ms = item.at_ms + down_ms + rng.between(100, 2_000);
-            (at_ms < CHAOS_END_MS)
-                .then_some(ScheduledFault { at_ms, fault: Fault::Kill { member, down_ms, at_write: false } })
+            (at_ms < CHAOS_END_MS).then_some(ScheduledFault {
+                at_ms,
+                fault: Fault::Kill(Kill { member, down_ms, at_write: false }),
+            })
         }
         _ => None,
     };
@@ -202,14 +198,14 @@ fn keep_rotting(rng: &mut Rng, condemned: &[usize], faults: &mut Vec<ScheduledFa
     for _ in 0..rng.between(2, 6) {
         let (at_ms, member) = (rng.between(CHAOS_BEGIN_MS, CHAOS_END_MS - 1_000), *rng.pick(condemned));
         let fault = match rng.below(4) {
-            0 => Fault::RowRot { member },
-            1 | 2 if in_memory => Fault::MemoryRot { member, of_value: rng.permille(500) },
-            _ => Fault::LogRot { member },
+            0 => Fault::RowRot(RowRot { member }),
+            1 | 2 if in_memory => Fault::MemoryRot(MemoryRot { member, of_value: rng.permille(500) }),
+            _ => Fault::LogRot(LogRot { member }),
         };
         faults.push(ScheduledFault { at_ms, fault });
     }
     let member = *rng.pick(condemned);
-    faults.push(ScheduledFault { at_ms: CHAOS_END_MS - 1, fault: Fault::LogRot { member } });
+    faults.push(ScheduledFault { at_ms: CHAOS_END_MS - 1, fault: Fault::LogRot(LogRot { member }) });
 }
 
 fn slow_return(seed: u64, members: usize) -> Option<SlowReturn> {
@@ -224,9 +220,9 @@ fn slow_return(seed: u64, members: usize) -> Option<SlowReturn> {
 fn standing_cut(rng: &mut Rng, members: usize) -> Fault {
     let middle = rng.below(members as u64) as usize;
     match rng.below(3) {
-        0 => Fault::Bridge { middle, ms: 0 },
-        1 => Fault::Star { middle, ms: 0 },
-        _ => Fault::Chain { first: middle, ms: 0 },
+        0 => Fault::Bridge(Bridge { middle, ms: 0 }),
+        1 => Fault::Star(Star { middle, ms: 0 }),
+        _ => Fault::Chain(Chain { first: middle, ms: 0 }),
     }
 }
 
@@ -236,48 +232,59 @@ fn draw(rng: &mut Rng, allowed: &[u64], members: usize, condemned: &[usize]) -> 
     let down_ms = rng.long_tail(50, 6_000);
     let kind = *rng.pick(allowed);
     match kind {
-        0 | 1 => Fault::Kill { member, down_ms, at_write: rng.permille(600) },
-        2 => Fault::KillAll { down_ms },
-        3 => Fault::Pause { member, ms },
-        4 => Fault::OneWay { member, inbound: rng.permille(500), ms },
-        5 => Fault::Symmetric { side: rng.between(1, (1 << members) - 2), ms },
-        6 => Fault::Bridge { middle: member, ms },
-        7 if rng.below(2) == 0 => Fault::Star { middle: member, ms },
-        7 => Fault::Chain { first: member, ms },
-        8 => Fault::Loss { permille: rng.between(10, 300), ms },
-        9 => Fault::Duplicate { permille: rng.between(20, 400), ms },
-        10 => Fault::Reorder { permille: rng.between(20, 400), spread_ms: rng.long_tail(2, 400), ms },
-        11 => Fault::DelayTail { permille: rng.between(10, 300), most_ms: rng.long_tail(150, 3_000), ms },
-        12 => Fault::SlowDisk { member, sync_ms: rng.long_tail(20, 2_500), ms },
-        13 => Fault::FsyncError { member, down_ms },
-        14 => Fault::DiskFull { member, ms },
+        0 | 1 => Fault::Kill(Kill { member, down_ms, at_write: rng.permille(600) }),
+        2 => Fault::KillAll(KillAll { down_ms }),
+        3 => Fault::Pause(Pause { member, ms }),
+        4 => Fault::OneWay(OneWay { member, inbound: rng.permille(500), ms }),
+        5 => Fault::Symmetric(Symmetric { side: rng.between(1, (1 << members) - 2), ms }),
+        6 => Fault::Bridge(Bridge { middle: member, ms }),
+        7 if rng.below(2) == 0 => Fault::Star(Star { middle: member, ms }),
+        7 => Fault::Chain(Chain { first: member, ms }),
+        8 => Fault::Loss(Loss { permille: rng.between(10, 300), ms }),
+        9 => Fault::Duplicate(Duplicate { permille: rng.between(20, 400), ms }),
+        10 => {
+            Fault::Reorder(Reorder { permille: rng.between(20, 400), spread_ms: rng.long_tail(2, 400), ms })
+        }
+        11 => Fault::DelayTail(DelayTail {
+            permille: rng.between(10, 300),
+            most_ms: rng.long_tail(150, 3_000),
+            ms,
+        }),
+        12 => Fault::SlowDisk(SlowDisk { member, sync_ms: rng.long_tail(20, 2_500), ms }),
+        13 => Fault::FsyncError(FsyncError { member, down_ms }),
+        14 => Fault::DiskFull(DiskFull { member, ms }),
         15 => rot(rng, condemned, down_ms),
-        16 => Fault::ClockDrift { member, ppm: drift(rng), ms: 3 * ms },
-        17 => Fault::ClockOffset { member, wall_ms: hour(rng) },
-        18 => Fault::ClockStep { member, wall_ms: hour(rng) },
-        19 => Fault::Compaction { times: rng.between(1, 4) },
-        20 => Fault::Transfer {
+        16 => Fault::ClockDrift(ClockDrift { member, ppm: drift(rng), ms: 3 * ms }),
+        17 => Fault::ClockOffset(ClockOffset { member, wall_ms: hour(rng) }),
+        18 => Fault::ClockStep(ClockStep { member, wall_ms: hour(rng) }),
+        19 => Fault::Compaction(Compaction { times: rng.between(1, 4) }),
+        20 => Fault::Transfer(Transfer {
             target: member,
             deaf_ms: if rng.permille(500) { rng.between(300, 2_500) } else { 0 },
-        },
-        21 if rng.permille(500) => Fault::ApplyReadError { member },
-        21 => Fault::ReadError { member, reads: rng.long_tail(0, 500) },
+        }),
+        21 if rng.permille(500) => Fault::ApplyReadError(ApplyReadError { member }),
+        21 => Fault::ReadError(ReadError { member, reads: rng.long_tail(0, 500) }),
         22 => snapshot(rng, ms, down_ms),
         23 => storm(rng),
-        24 => Fault::LeaseDrift { ppm: rng.between(20_000, 100_000), ms: 3 * ms },
-        25 => Fault::ClockStrobe { member, wall_ms: hour(rng), period_ms: rng.long_tail(1, 500), ms: 3 * ms },
-        26 => Fault::SlowCpu { member, turn_us: rng.long_tail(200, 20_000), ms },
-        27 => Fault::LoseSync { member, down_ms, at_release: rng.permille(700) },
-        28 => Fault::Stutter { member, gap_us: rng.long_tail(200, 20_000), ms },
+        24 => Fault::LeaseDrift(LeaseDrift { ppm: rng.between(20_000, 100_000), ms: 3 * ms }),
+        25 => Fault::ClockStrobe(ClockStrobe {
+            member,
+            wall_ms: hour(rng),
+            period_ms: rng.long_tail(1, 500),
+            ms: 3 * ms,
+        }),
+        26 => Fault::SlowCpu(SlowCpu { member, turn_us: rng.long_tail(200, 20_000), ms }),
+        27 => Fault::LoseSync(LoseSync { member, down_ms, at_release: rng.permille(700) }),
+        28 => Fault::Stutter(Stutter { member, gap_us: rng.long_tail(200, 20_000), ms }),
         _ => {
             let (all, within_ms) = ((1 << members) - 1, rng.between(1, 10));
             // All members, or a majority: all but one, or all but two of five.
             let spared = 1 << member | if members == 5 { 1 << rng.below(5) } else { 0 };
-            Fault::KillTogether {
+            Fault::KillTogether(KillTogether {
                 side: if rng.permille(400) { all } else { all & !spared },
                 within_ms,
                 down_ms,
-            }
+            })
         }
     }
 }
@@ -287,21 +294,21 @@ fn draw(rng: &mut Rng, allowed: &[u64], members: usize, condemned: &[usize]) -> 
 fn rot(rng: &mut Rng, condemned: &[usize], down_ms: u64) -> Fault {
     let member = *rng.pick(condemned);
     match rng.below(7) {
-        0 => Fault::BitRot { member, down_ms },
-        1 => Fault::RowRot { member },
-        2 | 3 => Fault::MemoryRot { member, of_value: rng.permille(500) },
-        4 => Fault::LogRot { member },
-        5 => Fault::JournalRot { member, down_ms },
-        _ => Fault::Wipe { member, down_ms },
+        0 => Fault::BitRot(BitRot { member, down_ms }),
+        1 => Fault::RowRot(RowRot { member }),
+        2 | 3 => Fault::MemoryRot(MemoryRot { member, of_value: rng.permille(500) }),
+        4 => Fault::LogRot(LogRot { member }),
+        5 => Fault::JournalRot(JournalRot { member, down_ms }),
+        _ => Fault::Wipe(Wipe { member, down_ms }),
     }
 }
 
 fn snapshot(rng: &mut Rng, ms: u64, down_ms: u64) -> Fault {
     match rng.below(6) {
-        0 => Fault::SnapshotCut { ms },
-        1 => Fault::SnapshotFlip,
-        2 => Fault::SenderKill { down_ms },
-        _ => Fault::ReceiverKill { phase: rng.below(RECEIVER_PHASES), down_ms },
+        0 => Fault::SnapshotCut(SnapshotCut { ms }),
+        1 => Fault::SnapshotFlip(SnapshotFlip {}),
+        2 => Fault::SenderKill(SenderKill { down_ms }),
+        _ => Fault::ReceiverKill(ReceiverKill { phase: rng.below(RECEIVER_PHASES), down_ms }),
     }
 }
 
@@ -309,7 +316,7 @@ fn snapshot(rng: &mut Rng, ms: u64, down_ms: u64) -> Fault {
 fn lag(rng: &mut Rng, at_ms: u64, members: usize) -> [ScheduledFault; 2] {
     let (member, down_ms) = (rng.below(members as u64) as usize, rng.between(3_000, 8_000));
     let (ms, again_ms) = (rng.long_tail(200, 4_000), rng.long_tail(50, 2_000));
-    let away = ScheduledFault { at_ms, fault: Fault::Kill { member, down_ms, at_write: false } };
+    let away = ScheduledFault { at_ms, fault: Fault::Kill(Kill { member, down_ms, at_write: false }) };
     [away, ScheduledFault { at_ms: at_ms + 1, fault: snapshot(rng, ms, again_ms) }]
 }
 
@@ -325,7 +332,7 @@ fn drift(rng: &mut Rng) -> i64 {
 }
 
 fn storm(rng: &mut Rng) -> Fault {
-    Fault::Storm { times: rng.between(3, 12), most_ms: rng.long_tail(3, 250) }
+    Fault::Storm(Storm { times: rng.between(3, 12), most_ms: rng.long_tail(3, 250) })
 }
 
 #[cfg(test)]

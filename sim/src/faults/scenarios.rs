@@ -2,23 +2,24 @@
 //! within milliseconds. A scenario waits for a leader and then follows a script that reacts to elections,
 //! messages and syncs. Only one scenario is active at a time; all other faults continue.
 
+use self::Scenario::{DeposedRead, LateAcks, LateForwards, OldReplies, RivalChanges, TwoVotes};
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::{Event, Phase, Step};
+use crate::engine::counters::FaultClass;
 use crate::engine::network::links;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::engine::world::World;
-use crate::faults::control::Control;
-use crate::faults::operator::Operator;
-use crate::faults::schedule::Scenario::{
-    DeposedRead, LateAcks, LateForwards, OldReplies, RivalChanges, TwoVotes,
-};
-use crate::faults::schedule::{Change, Fault, FaultClass, Scenario, ScheduledFault};
-use crate::member::members::index_of;
-use crate::recording::text::about;
+use crate::engine::text::{Text, about};
+use crate::faults::Fault;
+use crate::faults::inject::{Inject, Script};
+use crate::faults::operator::{Change, Operator, Reconfigure};
+use crate::faults::scene::{Action, Scene};
+use crate::faults::schedule::ScheduledFault;
+use crate::member::event::Event;
 use crate::recording::words::names;
+use crate::setting::phase::Phase;
 use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
 use quorate_core::member::Body;
 use quorate_core::types::{ReadId, WriteNumber};
+use serde::{Deserialize, Serialize};
 
 /// How many of a thousand runs have scenarios.
 const SCENARIO_PERMILLE: u64 = 600;
@@ -32,8 +33,81 @@ const MOMENT: Nanos = 20 * MILLISECOND;
 /// The maximum number of messages that a scenario keeps.
 const KEPT_MAX: usize = 256;
 
+/// A scenario, from the next moment at which there is a leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
+pub enum Scenario {
+    /// Two leaders in a row are each cut off and asked to remove a member. With four voters, the quorums of
+    /// the two results do not overlap. `removes_itself`: the first leader is asked to remove itself.
+    #[display("two leaders in a row are cut off, and asked to remove a member")]
+    RivalChanges { removes_itself: bool },
+    /// A member votes again while the sync of its first vote stalls, and dies before the second is durable.
+    #[display("a member votes again while its first vote is not synced")]
+    TwoVotes,
+    /// A leader loses its uncommitted entries, leads again, and gets the acknowledgements of its earlier
+    /// term.
+    #[display("a leader gets the acknowledgements of its earlier term")]
+    LateAcks,
+    /// Copies of forwarded requests arrive seconds later.
+    #[display("copies of forwarded requests arrive late")]
+    LateForwards,
+    /// A follower restarts twice, and gets the replies to its earlier process when it uses their numbers
+    /// again.
+    #[display("a follower gets the replies to its earlier process")]
+    OldReplies,
+    /// A leader begins a round of reads and is replaced without knowing it. It gets another read, and then
+    /// the responses to the round.
+    #[display("a deposed leader gets a read")]
+    DeposedRead,
+}
+
+impl Inject for Scenario {
+    const CLASS: FaultClass = FaultClass::RivalChanges;
+
+    fn describe(&self) -> Text {
+        format!("a scenario waits for a leader: {self}").into()
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        let scenario = *self;
+        if scene.phase == Phase::Chaos && !scene.script::<Scenarios>().begin(scene, scenario) {
+            scene.after(RETRY_PAUSE, move |scene| scenario.begin(scene));
+        }
+    }
+
+    fn class(&self) -> FaultClass {
+        match self {
+            RivalChanges { .. } => FaultClass::RivalChanges,
+            TwoVotes => FaultClass::TwoVotes,
+            LateAcks => FaultClass::LateAcks,
+            LateForwards => FaultClass::LateForwards,
+            OldReplies => FaultClass::OldReplies,
+            DeposedRead => FaultClass::DeposedRead,
+        }
+    }
+}
+
+/// A step of a scenario that happens at a planned time.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// The leader and its companions are cut off from the other members.
+    Isolate,
+    /// The leader is connected again, but not its companions.
+    Reconnect,
+    /// The old leader gets its leadership back.
+    Transfer,
+    /// The connections of the leader break, so the others elect a new one at once.
+    Depose,
+    Read,
+    KillFollower,
+    End,
+}
+
+fn plan(scene: &mut Scene, delay: Nanos, step: Step) {
+    scene.after(delay, move |scene| scene.script::<Scenarios>().on_step(scene, step));
+}
+
 #[derive(Debug, Default)]
-pub(crate) struct Scenarios {
+struct Scenarios {
     active: Option<Active>,
 }
 
@@ -70,7 +144,7 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
     let mut add = |at_ms, fault| faults.push(ScheduledFault { at_ms, fault });
     if reconfigures {
         let to_four = if members < 4 { Change::Grow { learner: false } } else { Change::Shrink { voter: 0 } };
-        add(1_500, Fault::Reconfigure(to_four));
+        add(1_500, Fault::Reconfigure(Reconfigure(to_four)));
         let at_ms = rng.between(3_000, 6_000);
         add(at_ms, Fault::Scenario(RivalChanges { removes_itself: rng.permille(400) }));
     }
@@ -78,93 +152,101 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
         let at_ms = rng.between(SCENARIOS_MS.0, SCENARIOS_MS.1);
         let scenario = *rng.pick(&[TwoVotes, LateAcks, LateForwards, OldReplies, DeposedRead]);
         if scenario == DeposedRead && reconfigures {
-            add(at_ms - rng.below(20), Fault::Reconfigure(Change::Swap { voter: rng.below(60) }));
+            add(
+                at_ms - rng.below(20),
+                Fault::Reconfigure(Reconfigure(Change::Swap { voter: rng.below(60) })),
+            );
         }
         add(at_ms, Fault::Scenario(scenario));
     }
 }
 
-impl Scenarios {
-    pub fn on_healed(&mut self) {
-        self.active = None;
+impl Script for Scenarios {
+    fn on_event(&mut self, scene: &mut Scene, member: usize, event: &Event) {
+        let Some(active) = &self.active else { return };
+        scene.item = active.item;
+        match event {
+            _ if event.is_election() => self.on_elected(scene, member),
+            Event::Leaving { to, envelope } if self.on_message(scene, member, *to, envelope) => {
+                scene.act(Action::Intercept(None))
+            }
+            Event::Syncing => {
+                let stall = self.on_sync(scene, member);
+                scene.change(member, move |host| host.stall += stall);
+            }
+            _ => {}
+        }
     }
 
-    pub fn on_step(&mut self, control: &mut Control, item: usize, step: Step) {
-        let Some(active) = self.active.as_ref().filter(|active| active.item == item) else {
-            let is_due = matches!(step, Step::Begin) && control.world.phase == Phase::Chaos;
-            if is_due && !self.begin(control, item) {
-                control.world.after(RETRY_PAUSE, Event::Scenario { item, step });
-            }
-            return;
-        };
+    fn on_healed(&mut self) {
+        self.active = None;
+    }
+}
+
+impl Scenarios {
+    fn on_step(&mut self, scene: &mut Scene, step: Step) {
+        let Some(active) = self.active.as_ref().filter(|active| active.item == scene.item) else { return };
         let (leader, follower, companions) =
             (active.leader, active.followers[0], active.companions().to_vec());
         match step {
-            Step::Begin => unreachable!("a scenario begins once"),
             Step::Isolate => {
-                Self::isolate(control.world, item, &[&[leader][..], &companions].concat());
-                control.sessions.probe(control.world, leader);
+                Self::isolate(scene, &[&[leader][..], &companions].concat());
+                scene.act(Action::Put { member: leader, key: b"probe".to_vec() });
             }
-            Step::Reconnect => Self::isolate(control.world, item, &companions),
+            Step::Reconnect => Self::isolate(scene, &companions),
             Step::Transfer => {
-                if let Some(current) = control.world.members.leader() {
-                    let body = Body::Transfer(control.world.members[leader].id);
-                    control.world.send_internal_request(current, body);
+                if let Some(current) = scene.members.leader() {
+                    let body = Body::Transfer(scene.members[leader].id);
+                    scene.submit(current, body);
                 }
             }
             Step::Depose => {
-                control.world.close_connections(leader);
-                Self::isolate(control.world, item, &[leader]);
+                scene.act(Action::CloseConnections(leader));
+                Self::isolate(scene, &[leader]);
             }
             Step::Read => {
-                let is_deposed = active.is_replaced && control.world.members[leader].leads();
-                control.world.fault_counters.mattered_if(FaultClass::DeposedRead, is_deposed);
-                control.sessions.read_as_world(control.world, leader);
+                let is_deposed = active.is_replaced && scene.members[leader].leads();
+                scene.mattered_if(FaultClass::DeposedRead, is_deposed);
+                scene.act(Action::Read(leader));
             }
-            Step::KillFollower => drop(control.kill(follower, Some(MOMENT))),
-            Step::End => self.end(control.world),
+            Step::KillFollower => scene.kill(follower, MOMENT),
+            Step::End => self.end(scene),
         }
     }
 
     /// Returns false if the cluster is not in the starting position.
-    fn begin(&mut self, control: &mut Control, item: usize) -> bool {
-        let world = &mut *control.world;
-        let Fault::Scenario(scenario) = world.schedule.faults[item].fault else {
-            unreachable!("no scenario")
-        };
-        let Some(leader) = world.members.leader().filter(|_| self.active.is_none()) else { return false };
-        let follows = |voter: &usize| *voter != leader && world.members[*voter].process.is_some();
-        let mut followers: Vec<usize> = world.members.voters().into_iter().filter(follows).collect();
+    fn begin(&mut self, scene: &mut Scene, scenario: Scenario) -> bool {
+        let Some(leader) = scene.members.leader().filter(|_| self.active.is_none()) else { return false };
+        let follows = |voter: &usize| *voter != leader && scene.members[*voter].process.is_some();
+        let mut followers: Vec<usize> = scene.members.voters().into_iter().filter(follows).collect();
         let may_begin = match scenario {
-            RivalChanges { .. } => followers.len() >= 3 && control.operator.may_remove_voter(world),
+            RivalChanges { .. } => followers.len() >= 3 && scene.script::<Operator>().may_remove_voter(scene),
             _ => followers.len() >= 2,
         };
         if !may_begin {
             return false;
         }
-        let first = world.rng.below(followers.len() as u64) as usize;
+        let first = scene.rng.below(followers.len() as u64) as usize;
         followers.rotate_left(first);
-        world.log(|| {
+        scene.log(|| {
             about!(
                 [leader],
-                "{scenario:?} begins at leader {leader}, followers {}",
+                "the scenario begins at leader {leader}, followers {}",
                 names(followers.iter().copied())
             )
         });
-        let timeout = world.parameters.election;
+        let timeout = scene.parameters.election;
         let mut steps = vec![(SCENARIO_TIMEOUTS * timeout, Step::End)];
         match scenario {
             RivalChanges { removes_itself } => {
-                Self::isolate(control.world, item, &[leader]);
+                Self::isolate(scene, &[leader]);
                 let removed = if removes_itself { leader } else { followers[0] };
-                control.operator.request_removal(control.world, leader, removed);
+                scene.script::<Operator>().request_removal(scene, leader, removed);
             }
             // Leaves a bare majority, so that every candidate needs the vote of the first follower.
             TwoVotes => {
-                for member in
-                    followers.iter().skip(control.world.members.voters().len() / 2 + 1).chain([&leader])
-                {
-                    control.kill(*member, Some(SCENARIO_TIMEOUTS / 2 * timeout));
+                for member in followers.iter().skip(scene.members.voters().len() / 2 + 1).chain([&leader]) {
+                    scene.kill(*member, SCENARIO_TIMEOUTS / 2 * timeout);
                 }
             }
             LateAcks => steps.push((5 * MOMENT, Step::Isolate)),
@@ -174,57 +256,65 @@ impl Scenarios {
             }
             // The leader steps down after one election timeout without responses.
             DeposedRead => {
-                control.sessions.read_as_world(control.world, leader);
+                scene.act(Action::Read(leader));
                 let late = timeout * 2 / 3;
                 steps = vec![(MOMENT, Step::Depose), (late, Step::Read), (late + MOMENT, Step::End)];
             }
         }
         for (delay, step) in steps {
-            control.world.after(delay, Event::Scenario { item, step });
+            plan(scene, delay, step);
         }
         let kept = Vec::new();
-        self.active =
-            Some(Active { item, scenario, leader, followers, is_replaced: false, stalled: None, kept });
+        self.active = Some(Active {
+            item: scene.item,
+            scenario,
+            leader,
+            followers,
+            is_replaced: false,
+            stalled: None,
+            kept,
+        });
         true
     }
 
     /// Heals the cut of the scenario, and delivers the messages that it has kept.
-    fn end(&mut self, world: &mut World) {
-        let Active { item, scenario, kept, .. } = self.active.take().expect("a scenario is active");
-        world.network.remove_disturbance(item as u64);
+    fn end(&mut self, scene: &mut Scene) {
+        let Active { scenario, kept, .. } = self.active.take().expect("a scenario is active");
+        scene.reconnect();
         let is_late = scenario == LateForwards && !kept.is_empty();
-        world.fault_counters.mattered_if(FaultClass::LateForwards, is_late);
-        Self::deliver_late(world, kept);
+        scene.mattered_if(FaultClass::LateForwards, is_late);
+        Self::deliver_late(scene, kept);
     }
 
-    pub fn on_elected(&mut self, world: &mut World, operator: &mut Operator, member: usize) {
+    fn on_elected(&mut self, scene: &mut Scene, member: usize) {
         let Some(active) = &mut self.active else { return };
-        let (item, leader, timeout) = (active.item, active.leader, world.parameters.election);
+        let leader = active.leader;
+        let timeout = scene.parameters.election;
         let is_second = member != leader && !std::mem::replace(&mut active.is_replaced, true);
         match active.scenario {
             // The companion is the member that the first leader removes, or any other if that one leads.
             RivalChanges { .. } if is_second => {
                 let companion =
                     *active.followers.iter().find(|other| **other != member).expect("three followers");
-                Self::isolate(world, item, &[member, companion]);
-                operator.request_removal(world, member, leader);
-                world.fault_counters.mattered(FaultClass::RivalChanges);
+                Self::isolate(scene, &[member, companion]);
+                scene.script::<Operator>().request_removal(scene, member, leader);
+                scene.fault_counters.mattered(FaultClass::RivalChanges);
             }
             LateAcks if is_second => {
-                world.after(timeout / 2, Event::Scenario { item, step: Step::Reconnect });
-                world.after(timeout, Event::Scenario { item, step: Step::Transfer });
+                plan(scene, timeout / 2, Step::Reconnect);
+                plan(scene, timeout, Step::Transfer);
             }
             LateAcks if member == leader && !active.kept.is_empty() => {
-                world.fault_counters.mattered(FaultClass::LateAcks);
-                self.end(world);
+                scene.fault_counters.mattered(FaultClass::LateAcks);
+                self.end(scene);
             }
             _ => {}
         }
     }
 
     /// Keeps a message that the scenario needs. Returns true if the message must not be sent now.
-    pub fn on_message(&mut self, world: &mut World, from: usize, to: usize, envelope: &Envelope) -> bool {
-        let Some(active) = self.active.as_mut().filter(|_| world.network.cut(from, to).is_none()) else {
+    fn on_message(&mut self, scene: &mut Scene, from: usize, to: usize, envelope: &Envelope) -> bool {
+        let Some(active) = self.active.as_mut().filter(|_| scene.network.cut(from, to).is_none()) else {
             return false;
         };
         let is_kept = match (active.scenario, &envelope.message) {
@@ -244,25 +334,25 @@ impl Scenarios {
             };
             let old: Vec<Envelope> =
                 active.kept.extract_if(.., |reply| answered(&reply.message).iter().any(reuses)).collect();
-            world.fault_counters.mattered_if(FaultClass::OldReplies, !old.is_empty());
-            Self::deliver_late(world, old);
+            scene.mattered_if(FaultClass::OldReplies, !old.is_empty());
+            Self::deliver_late(scene, old);
         }
         is_held
     }
 
     /// The extra time for the sync that a member begins now.
-    pub fn on_sync(&mut self, world: &mut World, member: usize) -> Nanos {
-        let host = &world.members[member];
+    fn on_sync(&mut self, scene: &mut Scene, member: usize) -> Nanos {
+        let host = &scene.world.members[member];
         let write = host.process.as_ref().and_then(|process| process.writes.front()).expect("it writes");
         let is_voter = |active: &&mut Active| active.scenario == TwoVotes && active.followers[0] == member;
         let Some(active) = self.active.as_mut().filter(is_voter).filter(|_| write.carries.hard_state) else {
             return 0;
         };
         match active.stalled.replace(write.number) {
-            None => 2 * world.parameters.election,
-            Some(first) if first != write.number && write.begun + MOMENT < world.now => {
-                world.fault_counters.mattered(FaultClass::TwoVotes);
-                world.kill_after(member, MOMENT / 2, MOMENT);
+            None => 2 * scene.parameters.election,
+            Some(first) if first != write.number && write.begun + MOMENT < scene.now => {
+                scene.fault_counters.mattered(FaultClass::TwoVotes);
+                scene.kill_after(member, MOMENT / 2, MOMENT);
                 self.active = None;
                 MOMENT
             }
@@ -271,19 +361,18 @@ impl Scenarios {
     }
 
     /// Replaces the cut of the scenario by one between these members and all others.
-    fn isolate(world: &mut World, item: usize, side: &[usize]) {
-        world.log(|| format!("cut off: {}", names(side.iter().copied())));
-        let (id, class) = (item as u64, FaultClass::Symmetric);
-        let links = links(world.members.len(), |a, b| side.contains(&a) != side.contains(&b));
-        world.fault_counters.fired(class);
-        world.network.remove_disturbance(id);
-        world.network.cut_links(id, class, links);
+    fn isolate(scene: &mut Scene, side: &[usize]) {
+        scene.log(|| format!("cut off: {}", names(side.iter().copied())));
+
+        let links = links(scene.members.len(), |a, b| side.contains(&a) != side.contains(&b));
+        scene.fault_counters.fired(FaultClass::Symmetric);
+        scene.reconnect();
+        scene.cut(FaultClass::Symmetric, links);
     }
 
-    fn deliver_late(world: &mut World, envelopes: Vec<Envelope>) {
+    fn deliver_late(scene: &mut Scene, envelopes: Vec<Envelope>) {
         for envelope in envelopes {
-            let to = index_of(envelope.to);
-            world.after(0, Event::Arrive { to, envelope });
+            scene.act(Action::Deliver(envelope));
         }
     }
 }

@@ -1,156 +1,192 @@
-//! Faults during snapshot transfers between members, and the outcome of the transfers.
+//! Faults that wait for the next snapshot transfer.
 
-use crate::checks::invariants::Checker;
-use crate::checks::liveness::LivenessChecks;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::{Event, Phase};
+use crate::engine::counters::FaultClass;
 use crate::engine::network::link;
-use crate::engine::world::World;
-use crate::faults::memory_rot::MemoryRotState;
-use crate::faults::schedule::{Fault, FaultClass};
-use crate::recording::text::about;
-use bytes::Bytes;
+use crate::engine::text::Text;
+use crate::faults::inject::{Inject, Script};
+use crate::faults::scene::{Action, Scene};
+use crate::member::event::Event;
 use quorate_core::consensus::{Envelope, Message, SnapshotMessage};
-use quorate_core::member::{SnapshotEvent, StoreWork};
+use quorate_core::member::{LogEffect, SnapshotEvent, StateEffect, StoreWork, ToStateHalf};
+use serde::{Deserialize, Serialize};
 
 /// Before a fault takes effect, a random number of chunks below this bound passes unharmed.
 const CHUNKS_BEFORE_FAULT_MAX: u64 = 4;
 /// The maximum delay between the awaited moment and the kill.
 const KILL_DELAY_MAX: Nanos = 8 * MILLISECOND;
+/// The number of phases in which a receiver may die.
+pub(crate) const RECEIVER_PHASES: u64 = 6;
+/// The phase in which the log installs the snapshot.
+const INSTALLING: u64 = 3;
 
-/// Faults that wait for the next snapshot transfer. Some count the chunks that they let pass first.
-#[derive(Debug, Default)]
-pub(crate) struct SnapshotFaults {
-    waiting: Vec<Waiting>,
+/// During the next snapshot transfer, sender and receiver cannot reach each other for `ms`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SnapshotCut {
+    pub ms: u64,
 }
 
-#[derive(Debug)]
+impl Inject for SnapshotCut {
+    const CLASS: FaultClass = FaultClass::SnapshotCut;
+
+    fn describe(&self) -> Text {
+        "the next snapshot transfer will be cut off".into()
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        let Self { ms } = *self;
+        scene.script::<Transfers>().wait(scene, Target::Link { ms });
+    }
+}
+
+/// A bit flips in a chunk of the next snapshot transfer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SnapshotFlip {}
+
+impl Inject for SnapshotFlip {
+    const CLASS: FaultClass = FaultClass::SnapshotFlip;
+
+    fn describe(&self) -> Text {
+        "a bit will flip in the next snapshot transfer".into()
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        scene.script::<Transfers>().wait(scene, Target::Chunk);
+    }
+}
+
+/// The sender of the next snapshot dies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SenderKill {
+    pub down_ms: u64,
+}
+
+impl Inject for SenderKill {
+    const CLASS: FaultClass = FaultClass::SenderKill;
+
+    fn describe(&self) -> Text {
+        "the sender of the next snapshot will die".into()
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        let Self { down_ms } = *self;
+        scene.script::<Transfers>().wait(scene, Target::Sender { down_ms });
+    }
+}
+
+/// The receiver of the next snapshot dies in one phase: before it begins, stores rows, syncs, logs the
+/// installation, or switches to the received state, or after the switch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ReceiverKill {
+    pub phase: u64,
+    pub down_ms: u64,
+}
+
+impl Inject for ReceiverKill {
+    const CLASS: FaultClass = FaultClass::ReceiverKill;
+
+    fn describe(&self) -> Text {
+        "the receiver of the next snapshot will die".into()
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        scene.script::<Transfers>().receivers.push(*self);
+    }
+}
+
+#[derive(Default)]
+struct Transfers {
+    waiting: Vec<Waiting>,
+    receivers: Vec<ReceiverKill>,
+}
+
+/// A fault that waits for a chunk.
 struct Waiting {
-    /// The index of the fault in the schedule.
     item: usize,
-    fault: Fault,
+    target: Target,
     spared_chunks: u64,
 }
 
-/// The number of phases in which a receiver may die.
-pub(crate) const RECEIVER_PHASES: u64 = 6;
+enum Target {
+    Link { ms: u64 },
+    Chunk,
+    Sender { down_ms: u64 },
+}
 
-impl SnapshotFaults {
-    /// Drops the waiting faults. A damaged chunk may still be in flight.
-    pub fn on_healed(&mut self) {
-        self.waiting.clear();
-    }
-
-    pub fn on_fault(&mut self, world: &mut World, item: usize, fault: Fault) {
-        self.waiting.push(Waiting { item, fault, spared_chunks: world.rng.below(CHUNKS_BEFORE_FAULT_MAX) });
-    }
-
-    /// Counts a chunk for the oldest fault of this class. Returns the fault if the chunk is its target.
-    fn take_due(&mut self, class: FaultClass) -> Option<Waiting> {
-        let at = self.waiting.iter().position(|waiting| waiting.fault.class() == class)?;
-        if self.waiting[at].spared_chunks == 0 {
-            return Some(self.waiting.remove(at));
-        }
-        self.waiting[at].spared_chunks -= 1;
-        None
-    }
-
-    /// Applies the waiting faults to a chunk that leaves a member.
-    pub fn on_message(&mut self, world: &mut World, member: usize, to: usize, envelope: &mut Envelope) {
-        let Message::Snapshot(SnapshotMessage::Chunk { chunk, .. }) = &mut envelope.message else { return };
-        if self.take_due(FaultClass::SnapshotFlip).is_some() {
-            let mut body = chunk.body.to_vec();
-            let bit = world.rng.below(body.len() as u64 * 8) as usize;
-            body[bit / 8] ^= 1 << (bit % 8);
-            chunk.body = Bytes::from(body);
-        }
-        if let Some(Waiting { item, fault: Fault::SnapshotCut { ms }, .. }) =
-            self.take_due(FaultClass::SnapshotCut)
-        {
-            world.fault_counters.mattered(FaultClass::SnapshotCut);
-            let links = link(member, to) | link(to, member);
-            world.network.cut_links(item as u64, FaultClass::SnapshotCut, links);
-            world.after(ms * MILLISECOND, Event::FaultEnd { item });
-        }
-        if let Some(Waiting { fault: Fault::SenderKill { down_ms }, .. }) =
-            self.take_due(FaultClass::SenderKill)
-        {
-            world.fault_counters.mattered(FaultClass::SenderKill);
-            Self::kill_soon(world, member, down_ms * MILLISECOND);
-        }
-    }
-
-    fn kill_soon(world: &mut World, member: usize, down: Nanos) {
-        let at = world.members[member].rng.below(KILL_DELAY_MAX);
-        world.kill_after(member, at, down);
-    }
-
-    /// Kills the receiver if a fault waits for this task.
-    pub fn on_task(&mut self, world: &mut World, member: usize, task: &StoreWork) {
-        let phase = match task {
-            StoreWork::BeginState { .. } => 0,
-            StoreWork::StoreRows { .. } => 1,
-            StoreWork::SyncState { .. } => 2,
-            StoreWork::SwitchState { .. } => 4,
+impl Script for Transfers {
+    fn on_event(&mut self, scene: &mut Scene, member: usize, event: &Event) {
+        let phase = match event {
+            Event::Leaving { to, envelope } => return self.on_message(scene, member, *to, envelope),
+            Event::StateEffect(StateEffect::Store(StoreWork::BeginState { .. })) => 0,
+            Event::StateEffect(StateEffect::Store(StoreWork::StoreRows { .. })) => 1,
+            Event::StateEffect(StateEffect::Store(StoreWork::SyncState { .. })) => 2,
+            Event::LogEffect(LogEffect::State(ToStateHalf::Install { .. })) => INSTALLING,
+            Event::StateEffect(StateEffect::Store(StoreWork::SwitchState { .. })) => 4,
+            Event::StateEffect(StateEffect::Snapshot(SnapshotEvent::Installed { .. })) => 5,
             _ => return,
         };
-        self.kill_receiver_in_phase(world, member, phase);
-    }
-
-    /// Kills the receiver if a fault waits for its log to install the snapshot. The sync of the log stalls,
-    /// so that the receiver dies before it.
-    pub fn on_install(&mut self, world: &mut World, member: usize) {
-        if self.kill_receiver_in_phase(world, member, 3) {
-            world.members[member].stall = KILL_DELAY_MAX;
+        let Some(at) = self.receivers.iter().position(|fault| fault.phase == phase) else { return };
+        scene.fault_counters.mattered(ReceiverKill::CLASS);
+        kill_soon(scene, member, self.receivers.remove(at).down_ms);
+        if phase == INSTALLING {
+            // The sync of the log stalls, so that the receiver dies before it.
+            scene.change(member, |host| host.stall = KILL_DELAY_MAX);
         }
     }
 
-    /// Returns whether a fault has waited for this phase.
-    fn kill_receiver_in_phase(&mut self, world: &mut World, member: usize, now: u64) -> bool {
-        let due = self.waiting.iter().enumerate().find_map(|(at, waiting)| match waiting.fault {
-            Fault::ReceiverKill { phase, down_ms } if phase == now => Some((at, down_ms)),
-            _ => None,
+    /// A damaged chunk may still be in flight.
+    fn on_healed(&mut self) {
+        *self = Self::default();
+    }
+}
+
+impl Transfers {
+    fn wait(&mut self, scene: &mut Scene, target: Target) {
+        self.waiting.push(Waiting {
+            item: scene.item,
+            target,
+            spared_chunks: scene.rng.below(CHUNKS_BEFORE_FAULT_MAX),
         });
-        let Some((at, down_ms)) = due else { return false };
-        self.waiting.remove(at);
-        world.fault_counters.mattered(FaultClass::ReceiverKill);
-        Self::kill_soon(world, member, down_ms * MILLISECOND);
-        true
     }
 
-    pub fn on_event(
-        &mut self,
-        world: &mut World,
-        liveness: &LivenessChecks,
-        memory_rot: &mut MemoryRotState,
-        member: usize,
-        event: &SnapshotEvent,
-    ) {
-        world.log(|| about!([member], "{member}: {event}"));
-        memory_rot.on_snapshot(&world.members, member, event);
-        match event {
-            SnapshotEvent::Sending { .. } => world.fault_counters.fired(FaultClass::Snapshot),
-            SnapshotEvent::Installed { .. } => {
-                world.fault_counters.mattered(FaultClass::Snapshot);
-                world.fault_counters.mattered_if(FaultClass::LateReturn, world.phase == Phase::Converging);
-                let returns = world.phase == Phase::Returning && liveness.is_returning(member);
-                world.fault_counters.mattered_if(FaultClass::SlowReturn, returns);
-                world.members[member].diverged = false;
-                world.members[member].unreadable = false;
-                world.members[member].state_lost = false;
-                self.kill_receiver_in_phase(world, member, 5);
+    /// Counts a chunk for the oldest fault, or applies this fault to it.
+    fn on_message(&mut self, scene: &mut Scene, member: usize, to: usize, envelope: &Envelope) {
+        let (Message::Snapshot(SnapshotMessage::Chunk { .. }), Some(oldest)) =
+            (&envelope.message, self.waiting.first_mut())
+        else {
+            return;
+        };
+        if oldest.spared_chunks > 0 {
+            oldest.spared_chunks -= 1;
+            return;
+        }
+        let Waiting { item, target, .. } = self.waiting.remove(0);
+        scene.item = item;
+        match target {
+            Target::Link { ms } => {
+                scene.fault_counters.mattered(SnapshotCut::CLASS);
+                scene.cut(SnapshotCut::CLASS, link(member, to) | link(to, member));
+                scene.reconnect_after(ms);
             }
-            SnapshotEvent::ReceivedBad { .. } => world.fault_counters.mattered(FaultClass::SnapshotFlip),
-            SnapshotEvent::NotStored { reason }
-                if memory_rot.is_rotten_index(&world.members, member, reason) => {}
-            SnapshotEvent::NotStored { reason } => {
-                world.checks.blame(Checker::Health, member, format!("cannot store a snapshot: {reason}"));
+            Target::Chunk => flip_bit(scene, envelope.clone()),
+            Target::Sender { down_ms } => {
+                scene.fault_counters.mattered(SenderKill::CLASS);
+                kill_soon(scene, member, down_ms);
             }
-            SnapshotEvent::SentChunk { .. }
-            | SnapshotEvent::SendingEnded { .. }
-            | SnapshotEvent::Receiving { .. }
-            | SnapshotEvent::ReceivedChunk { .. }
-            | SnapshotEvent::NotNeeded { .. } => {}
         }
     }
+}
+
+fn flip_bit(scene: &mut Scene, mut envelope: Envelope) {
+    let Message::Snapshot(SnapshotMessage::Chunk { chunk, .. }) = &mut envelope.message else { return };
+    let mut body = chunk.body.to_vec();
+    let bit = scene.rng.below(body.len() as u64 * 8) as usize;
+    body[bit / 8] ^= 1 << (bit % 8);
+    chunk.body = body.into();
+    scene.act(Action::Intercept(Some(envelope)));
+}
+
+fn kill_soon(scene: &mut Scene, member: usize, down_ms: u64) {
+    let delay = scene.rng.below(KILL_DELAY_MAX);
+    scene.kill_after(member, delay, down_ms * MILLISECOND);
 }

@@ -1,23 +1,24 @@
 //! A member's WAL thread: executes the disk operations of the log half, and reports failures to it.
 
-use crate::checks::invariants::Checker;
+use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::{Job, Phase};
-use crate::engine::simulation::Simulation;
-use crate::engine::world::World;
-use crate::faults::control::control;
-use crate::faults::schedule::FaultClass;
-use crate::member::host::{Carries, DiskWrite};
-use crate::recording::text::about;
-use quorate_core::member::{LogInput, WalDone, WalWork};
+use crate::engine::counters::FaultClass;
+use crate::engine::text::about;
+use crate::member::event::Event;
+use crate::member::host::{Carries, DiskWrite, Illness};
+use crate::member::hosts::Hosts;
+use crate::member::timer::Job;
+use crate::setting::phase::Phase;
+use quorate_core::member::{DiskSpace, FileSystem, LogInput, WalDone, WalWork};
 use quorate_core::storage::WalOp;
 use quorate_core::types::{SegmentId, WriteNumber};
 use quorate_testkit::disk::DiskError;
 
-/// Reads in a thousand that fail, see [`crate::engine::parameters::Parameters::fails_log_reads`].
+/// Reads in a thousand that fail, see [`crate::setting::parameters::Parameters::fails_log_reads`].
 const FAILED_READS: u64 = 100;
+const FULL: FileSystem = FileSystem { total_bytes: 1 << 30, free_bytes: 0 };
 
-impl Simulation {
+impl Hosts<'_> {
     pub fn on_wal_work(&mut self, member: usize, work: WalWork) {
         match work {
             WalWork::Write { number, ops } => self.on_write(member, number, ops),
@@ -30,7 +31,6 @@ impl Simulation {
     }
 
     fn on_write(&mut self, member: usize, number: WriteNumber, ops: Vec<WalOp>) {
-        self.world.checks.on_write(member, number);
         let end = ops.iter().rev().find_map(|op| match op {
             WalOp::WriteAt { segment, offset, bytes } => Some((*segment, offset + bytes.len() as u64)),
             _ => None,
@@ -61,27 +61,28 @@ impl Simulation {
                 Ok(()) => drop(write.ops.pop_front()),
                 Err(DiskError::Full) => {
                     self.world.fault_counters.mattered(FaultClass::DiskFull);
-                    return self.world.fail_disk(member, 500 * MILLISECOND);
+                    return self.fail_disk(member, 500 * MILLISECOND);
                 }
                 Err(bad) => {
                     let text = format!("requests an impossible disk operation: {bad}");
-                    return self.world.checks.blame(Checker::Health, member, text);
+                    return self.world.verdict.blame(Checker::Health, member, text);
                 }
             }
         }
-        let mut time = host.disk_rng.long_tail(200_000, 6 * MILLISECOND) + self.measurement.sync_delay();
+        let mut time = host.disk_rng.long_tail(200_000, 6 * MILLISECOND) + self.world.added_sync_delay;
         for (_, most) in &host.faults.slow {
             time += host.disk_rng.long_tail(*most / 4, *most);
             write.slowed = true;
         }
-        time += std::mem::take(&mut host.stall);
+
         process.disk_busy = true;
         let death = host.faults.kill_at_write.take().map(|down| (host.disk_rng.below(time), down));
         if let Some((at, down)) = death {
             self.world.fault_counters.mattered(FaultClass::Kill);
             self.world.kill_after(member, at, down);
         }
-        time += self.scenarios.on_sync(&mut self.world, member);
+        self.emit(member, &Event::Syncing);
+        time += std::mem::take(&mut self.world.members[member].stall);
         self.world.plan(member, time, Job::DiskDone);
     }
 
@@ -98,55 +99,63 @@ impl Simulation {
         match (synced, failing) {
             (Err(DiskError::SyncFailed), Some(down)) => {
                 self.world.fault_counters.mattered_if(FaultClass::FsyncError, host.disk.is_dirty());
-                return self.world.fail_disk(member, down);
+                return self.fail_disk(member, down);
             }
             (Ok(()), _) => {}
             (Err(bad), _) => {
                 let text = format!("requests an impossible disk operation: {bad}");
-                return self.world.checks.blame(Checker::Health, member, text);
+                return self.world.verdict.blame(Checker::Health, member, text);
             }
         }
         if write.ops.is_empty() {
             let write = process.writes.pop_front().expect("it was there");
             process.durable = write.carries;
-            let delays_vote = write.slowed && write.carries.hard_state && self.leader_faults.is_storming();
-            self.world.fault_counters.mattered_if(FaultClass::SlowStorm, delays_vote);
+
             let is_late = write.slowed && self.world.now - write.begun > self.world.parameters.heartbeat;
             self.world.fault_counters.mattered_if(FaultClass::SlowDisk, is_late);
             while let Some((_, end)) = process.ends.pop_front_if(|end| end.0 <= write.proves) {
                 host.proven = end.max(host.proven);
             }
             process.ends.extend(write.end.map(|end| (write.number, end)));
-            self.world.checks.on_durable(member, write.number);
+
             self.world.send_to_log_half(member, LogInput::Wal(WalDone::Durable(write.number)));
-            if let Some(down) =
-                self.world.members[member].faults.lose_sync_at_release.take_if(|_| write.carries.release)
-            {
-                control!(self).lose_newest_sync(&self.memory_rot, member, down);
-            }
+            self.emit(member, &Event::Durable(&write));
         }
         self.pump_disk(member);
     }
-}
 
-impl World {
     /// A failed disk ends the process, which restarts after `down`.
     fn fail_disk(&mut self, member: usize, down: Nanos) {
-        self.trace.log(self.now, || about!([member], "the disk of {member} fails"));
-        let process = self.members.process_mut(member);
+        self.world.trace.log(self.world.now, || about!([member], "the disk of {member} fails"));
+        let process = self.world.members.process_mut(member);
         process.disk_busy = true;
         process.down = Some(down);
-        self.send_to_log_half(member, LogInput::Wal(WalDone::Failed("the simulated disk failed".into())));
+        self.world
+            .send_to_log_half(member, LogInput::Wal(WalDone::Failed("the simulated disk failed".into())));
+    }
+
+    /// A member measures its disk only from the beginning of an [`Illness::FullDisk`] on.
+    pub fn measure_disk(&mut self, member: usize) {
+        let host = &mut self.world.members[member];
+        let is_full = host.faults.illness == Some(Illness::FullDisk);
+        host.measures_disk |= is_full;
+        if host.measures_disk {
+            let disk = if is_full { FULL } else { FileSystem::UNLIMITED };
+            self.world.send_to_log_half(member, LogInput::Disk(DiskSpace { state: disk, wal: disk }));
+        }
     }
 
     pub fn on_log_read(&mut self, member: usize, segment: SegmentId, offset: u64, length: u32) {
-        let host = &mut self.members[member];
+        let host = &mut self.world.members[member];
         let mut bytes = host.disk.read(segment, offset, length);
-        if self.parameters.fails_log_reads && self.phase == Phase::Chaos && host.rng.permille(FAILED_READS) {
+        if self.world.parameters.fails_log_reads
+            && self.world.phase == Phase::Chaos
+            && host.rng.permille(FAILED_READS)
+        {
             bytes.truncate(host.rng.below(bytes.len() as u64) as usize);
             host.process.as_mut().expect("runs").failed_reads.insert(segment);
-            self.fault_counters.fired(FaultClass::ReadError);
+            self.world.fault_counters.fired(FaultClass::ReadError);
         }
-        self.send_to_log_half(member, LogInput::Wal(WalDone::Read { segment, offset, bytes }));
+        self.world.send_to_log_half(member, LogInput::Wal(WalDone::Read { segment, offset, bytes }));
     }
 }

@@ -1,37 +1,30 @@
 //! A member and its host: disk, state store and clocks and, while the process runs, the production actors
 //! with their queues.
 
-use crate::checks::situations::Situation;
-use crate::clients::{effect::Hold, worker::Worker};
 use crate::engine::clock::{MemberClock, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
-use crate::faults::schedule::{FaultClass, Illness};
 use crate::member::connections::Connections;
+use crate::member::process::Applied;
 use crate::member::store::SimStore;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::joining::Joining;
 use quorate_core::command::{Range, RangeReply};
 use quorate_core::consensus::Role;
-use quorate_core::kv::lease::LeaseCall;
 use quorate_core::kv::mvcc::Cleaning;
 use quorate_core::machine::View;
 use quorate_core::member::{
-    Body, LocalRequestId, LogEffect, LogHalf, LogInput, Request, StateEffect, StateHalf, StateInput,
-    StoreWork,
+    LocalRequestId, LogEffect, LogHalf, LogInput, StateEffect, StateHalf, StateInput, StoreWork,
 };
 use quorate_core::storage::WalOp;
 use quorate_core::types::{
-    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, Revision, SegmentId, StateNumber, Term,
-    WriteNumber,
+    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, SegmentId, StateNumber, Term, WriteNumber,
 };
-use quorate_core::watch::Hub;
+use quorate_testkit::MemoryStore;
 use quorate_testkit::disk::SimDisk;
-use quorate_testkit::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
 use quorate_web::backend::Backend as _;
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::Arc,
-};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub struct Member {
@@ -77,6 +70,8 @@ pub struct Member {
     pub left_behind: bool,
     /// The process is asking the other members for its id and the list of members.
     pub joining: Option<Joining>,
+    /// Without data, the process joins by itself instead of asking for its id.
+    pub applies: bool,
     /// The members in the flags of a joining member. They stay the same until the operator changes them.
     pub initial_cluster: Option<InitialCluster>,
     pub rng: Rng,
@@ -97,6 +92,8 @@ pub struct HostFaults {
     pub illness: Option<Illness>,
     /// Active faults that slow the CPU: index of the fault, and the delay of every turn.
     pub turn_delays: Vec<(usize, Nanos)>,
+    /// The longest gap between two effects of the log half.
+    pub stutter: Option<Nanos>,
     pub fail_next_sync: Option<Nanos>,
     /// The next apply that reads the state store fails.
     pub fail_next_apply: bool,
@@ -104,8 +101,6 @@ pub struct HostFaults {
     pub hub_read_errors: u64,
     /// The process will die during the next write and be down for this long.
     pub kill_at_write: Option<Nanos>,
-    /// The store will lose its newest sync after the next removal of a segment, with this downtime.
-    pub lose_sync_at_release: Option<Nanos>,
 }
 
 impl Member {
@@ -228,12 +223,7 @@ pub struct DiskWrite {
 pub struct PendingRequest {
     /// `None`: the simulator sent the request and ignores the response.
     pub op: Option<OpId>,
-    /// The call to the lease clock, and when it arrived.
-    pub call: Option<(LeaseCall, Nanos)>,
-    /// The commit index of the cluster when the request arrived. A read must see this entry.
-    pub committed: LogIndex,
-    /// The request exceeded the quota when the member received it.
-    pub exceeds_quota: bool,
+
     /// The client no longer waits for a response.
     pub cancelled: bool,
 }
@@ -244,9 +234,11 @@ pub struct Process {
     pub incarnation: Incarnation,
     pub log: LogHalf,
     pub state: StateHalf<MemoryStore>,
-    pub hub: Hub<MemoryStore>,
+
     pub view: Arc<View<MemoryStore>>,
     pub role: Role,
+    /// The commands of the current turn, if the run needs them.
+    pub applied: Applied,
     pub connections: Connections,
     /// The disk has failed: the process will stop and be down for this long.
     pub down: Option<Nanos>,
@@ -263,7 +255,7 @@ pub struct Process {
     pub turned_at: Nanos,
     /// The planned wake-up of each half.
     pub wake_planned: [Option<Nanos>; 2],
-    pub hub_wake_planned: Option<Nanos>,
+
     pub writes: VecDeque<DiskWrite>,
     /// Term and end of the log in the newest write.
     pub written: (Term, LogId),
@@ -288,9 +280,7 @@ pub struct Process {
     /// The newest request for which the operation is recorded.
     pub proposed: u64,
     pub pending: BTreeMap<LocalRequestId, PendingRequest>,
-    pub worker: Worker,
-    /// Physical compactions that are not finished.
-    pub compacting: Vec<Compacting>,
+
     /// The work of a cleaner that has not begun yet.
     pub cleaning: Option<Cleaning>,
 }
@@ -300,19 +290,18 @@ impl Process {
         incarnation: Incarnation,
         log: LogHalf,
         state: StateHalf<MemoryStore>,
-        hub: Hub<MemoryStore>,
-        worker: Worker,
+
         stored_bytes: u64,
         connections: Connections,
         turned_at: Nanos,
     ) -> Self {
-        let view = worker.backend.current();
+        let view = state.view();
         let written = (log.status().term, log.consensus().last());
         Self {
             incarnation,
             log,
             state,
-            hub,
+            applied: Applied::default(),
             sync_begun_at: view.applied().index,
             view,
             role: Role::Follower,
@@ -327,7 +316,7 @@ impl Process {
             check_due: 0,
             turned_at,
             wake_planned: [None; 2],
-            hub_wake_planned: None,
+
             writes: VecDeque::new(),
             written,
             durable: Carries::default(),
@@ -343,8 +332,7 @@ impl Process {
             next_ticket: 0,
             proposed: 0,
             pending: BTreeMap::new(),
-            worker,
-            compacting: Vec::new(),
+
             cleaning: None,
         }
     }
@@ -358,68 +346,11 @@ impl Process {
     }
 
     /// Records a request that goes to the log half.
-    pub fn open_ticket(&mut self, op: Option<OpId>, committed: LogIndex) -> LocalRequestId {
+    pub fn open_ticket(&mut self, op: Option<OpId>) -> LocalRequestId {
         self.next_ticket += 1;
         let local_id = LocalRequestId(self.next_ticket);
-        self.pending.insert(local_id, PendingRequest { op, committed, ..PendingRequest::default() });
+        self.pending.insert(local_id, PendingRequest { op, cancelled: false });
         local_id
-    }
-
-    /// Records whether a request exceeds the quota, from what the log half knows.
-    pub fn check_growth(&mut self, request: &Request, quota_bytes: Option<u64>) {
-        if let (Body::Propose(prepared), Some(quota)) = (&request.body, quota_bytes)
-            && let Some(pending) = self.pending.get_mut(&request.local_id)
-            && self.log.is_open()
-        {
-            pending.exceeds_quota =
-                prepared.growth_bytes > 0 && self.stored_bytes + prepared.growth_bytes > quota;
-        }
-    }
-}
-
-/// How often each class of fault was injected, and how often it had an effect.
-#[derive(Clone, Debug, Default)]
-pub struct FaultCounters {
-    pub fired: BTreeMap<FaultClass, u64>,
-    pub mattered: BTreeMap<FaultClass, u64>,
-    /// The rare situations that the faults have led to.
-    pub situations: BTreeSet<Situation>,
-}
-
-impl FaultCounters {
-    pub fn fired(&mut self, class: FaultClass) {
-        *self.fired.entry(class).or_default() += 1;
-    }
-
-    pub fn mattered(&mut self, class: FaultClass) {
-        *self.mattered.entry(class).or_default() += 1;
-    }
-
-    pub fn mattered_if(&mut self, class: FaultClass, has_mattered: bool) {
-        if has_mattered {
-            self.mattered(class);
-        }
-    }
-
-    /// The fault that explains a failed read with this reason, if any.
-    pub fn note_failed_read(&mut self, reason: &str) -> Option<FaultClass> {
-        let faults = [(READ_ERROR, FaultClass::ReadError), (BAD_CHECKSUM, FaultClass::RowRot)];
-        let (_, class) = faults.into_iter().find(|(text, _)| reason.contains(text))?;
-        self.mattered(class);
-        Some(class)
-    }
-
-    pub fn reached(&mut self, situation: Situation) {
-        self.situations.insert(situation);
-    }
-
-    pub fn add(&mut self, other: &Self) {
-        self.situations.extend(&other.situations);
-        for (sum, added) in [(&mut self.fired, &other.fired), (&mut self.mattered, &other.mattered)] {
-            for (class, count) in added {
-                *sum.entry(*class).or_default() += count;
-            }
-        }
     }
 }
 
@@ -439,9 +370,17 @@ impl Mislaid {
 /// The value of `--initial-cluster`: the name and the peer URLs of each member.
 pub(crate) type InitialCluster = BTreeMap<String, Vec<String>>;
 
-/// A compaction that is applied, and the handler that waits for its end.
-#[derive(Debug)]
-pub struct Compacting {
-    pub revision: Revision,
-    pub _hold: Hold,
+/// The lasting trouble of one member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
+pub enum Illness {
+    #[display("another program has filled its disk")]
+    FullDisk,
+    #[display("its state half hangs")]
+    StalledApply,
+    #[display("its connections for entries are dead, while heartbeats pass")]
+    DeadConnection,
+    #[display("all messages to it are lost")]
+    Deaf,
+    #[display("all messages from it are lost")]
+    Mute,
 }

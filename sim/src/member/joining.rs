@@ -1,20 +1,21 @@
 //! New members ask the running cluster for their id, as in production. Their operator only writes their
 //! flags, and corrects the flags if the process ends with an error.
 
-use crate::checks::invariants::Checker;
+use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::Job;
-use crate::engine::simulation::Simulation;
-use crate::engine::world::World;
+use crate::engine::text::about;
+use crate::member::event::Answer;
+use crate::member::handshake::roster;
 use crate::member::host::InitialCluster;
+use crate::member::hosts::Hosts;
 use crate::member::members::{Members, initial_cluster, peer_urls};
-use crate::recording::text::about;
+use crate::member::timer::Job;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::admission::Roster;
 use quorate_core::cluster::joining::{
     ASK_AGAIN_AFTER, CONFIRM_TIMEOUT, ClusterReply, JOIN_TIMEOUT, JoinError, Joining, Place,
 };
-use quorate_core::member::{Body, MemberReply};
+use quorate_core::member::Body;
 use quorate_core::wal::Identity;
 
 /// Client number of new members. Each operation id also has the numbers of the new member and of the member
@@ -28,30 +29,30 @@ pub(crate) const fn is_op(op: OpId) -> bool {
     op / 1_000_000 == JOINING_CLIENT
 }
 
-impl World {
+impl Hosts<'_> {
     /// A member without entries asks all others for its *place* (its id and the list of members), and starts
     /// once it has an answer. `known`: the identity in the log of an earlier start.
     pub fn begin_joining(&mut self, member: usize, known: Option<Identity>) {
-        let listed = self.members.listed_with(member);
-        let host = &mut self.members[member];
+        let listed = self.world.members.listed_with(member);
+        let host = &mut self.world.members[member];
         let flags = host.initial_cluster.get_or_insert(listed).clone();
         let joining = Joining::new(flags, host.id.to_string()).known_as(known);
-        let others: Vec<usize> = joining.others().map(|(name, _)| self.members.named(name)).collect();
-        self.members[member].joining = Some(joining);
+        let others: Vec<usize> = joining.others().map(|(name, _)| self.world.members.named(name)).collect();
+        self.world.members[member].joining = Some(joining);
         for of in others {
-            let latency = self.client_latency();
-            self.plan(member, latency, Job::RequestPlace { of });
+            let latency = self.world.client_latency();
+            self.world.plan(member, latency, Job::RequestPlace { of });
         }
-        self.plan(member, JOIN_TIMEOUT.as_nanos() as Nanos, Job::GiveUpJoining);
+        self.world.plan(member, JOIN_TIMEOUT.as_nanos() as Nanos, Job::GiveUpJoining);
     }
 
     fn logged_roster(&self, member: usize) -> Roster {
-        let process = self.members.process(member);
-        self.roster(member).as_logged(process.log.consensus().configuration())
+        let process = self.world.members.process(member);
+        roster(self.world, member).as_logged(process.log.consensus().configuration())
     }
 
     pub fn on_give_up_joining(&mut self, member: usize) {
-        if let Some(joining) = self.members[member].joining.take() {
+        if let Some(joining) = self.world.members[member].joining.take() {
             self.on_cannot_join(member, &joining.give_up());
         }
     }
@@ -59,8 +60,8 @@ impl World {
     /// The process ends. Its operator restarts it with the members that it printed, or with the current
     /// members' list.
     fn on_cannot_join(&mut self, member: usize, error: &JoinError) {
-        self.trace.log(self.now, || about!([member], "{member} cannot join: {error}"));
-        let host = &mut self.members[member];
+        self.world.trace.log(self.world.now, || about!([member], "{member} cannot join: {error}"));
+        let host = &mut self.world.members[member];
         host.joining = None;
         host.initial_cluster = match error {
             JoinError::Differs { running, .. } => {
@@ -71,12 +72,12 @@ impl World {
         };
         if let JoinError::Wiped(_) = error {
             let text = format!("never had data, but cannot join: {error}");
-            return self.checks.blame(Checker::Membership, member, text);
+            return self.world.verdict.blame(Checker::Membership, member, text);
         }
         // Events for the ended process are ignored.
         host.incarnation += 1;
         let delay = host.rng.long_tail(PAUSE, SECOND);
-        self.restart_after(member, delay);
+        self.world.restart_after(member, delay);
     }
 }
 
@@ -97,7 +98,7 @@ impl Members {
     }
 }
 
-impl Simulation {
+impl Hosts<'_> {
     /// Handles a new member's request for its place.
     pub fn on_place_request(&mut self, member: usize, of: usize) {
         let (host, other) = (&self.world.members[member], &self.world.members[of]);
@@ -112,7 +113,7 @@ impl Simulation {
         if !answers {
             return self.on_place_answer(member, of, Err("it does not answer".into()));
         }
-        let roster = self.world.logged_roster(of);
+        let roster = self.logged_roster(of);
         let has_leader = self.world.members.process(of).log.status().leader.is_some();
         if roster.needs_no_quorum(has_leader) {
             return self.on_place_answer(member, of, Ok(self.world.members.describe(of, &roster)));
@@ -122,17 +123,12 @@ impl Simulation {
         self.world.submit(of, Some(op), deadline, Body::Read);
     }
 
-    #[expect(clippy::disallowed_types, reason = "only reads the response of a member")]
-    pub fn on_roster_read(
-        &mut self,
-        op: OpId,
-        answer: Result<MemberReply, quorate_core::command::RequestError>,
-    ) {
+    pub fn on_roster_read(&mut self, op: OpId, answer: Answer) {
         let other = (op % 1_000_000) as usize;
         let (member, of) = (other / 1_000, other % 1_000);
-        let logged = self.world.logged_roster(of);
+        let logged = self.logged_roster(of);
         let answer = match answer {
-            Ok(_) => self.world.members.describe(of, &self.world.roster(of)),
+            Ok(_) => self.world.members.describe(of, &roster(self.world, of)),
             Err(_) if logged.has_newcomers() => self.world.members.describe(of, &logged),
             Err(error) => ClusterReply::Unknown(format!("{error:?}")),
         };
@@ -145,7 +141,7 @@ impl Simulation {
         match joining.on_answer(&name, answer) {
             Ok(None) => {}
             Ok(Some(place)) => self.use_place(member, place),
-            Err(error) => self.world.on_cannot_join(member, &error),
+            Err(error) => self.on_cannot_join(member, &error),
         }
     }
 
@@ -154,7 +150,7 @@ impl Simulation {
         host.joining = None;
         if place.identity != (Identity { cluster: self.world.cluster, member: host.id }) {
             let text = format!("joins as {:?}", place.identity);
-            return self.world.checks.blame(Checker::Membership, member, text);
+            return self.world.verdict.blame(Checker::Membership, member, text);
         }
         self.start(member, Some(place));
     }

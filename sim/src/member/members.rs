@@ -2,6 +2,7 @@
 
 use crate::engine::randomness::Rng;
 use crate::member::connections::Connections;
+use crate::member::damage::Damage;
 use crate::member::host::{InitialCluster, Member, Process};
 use quorate_core::consensus::Configuration;
 use quorate_core::types::{ClusterId, MemberId, Term};
@@ -17,12 +18,13 @@ pub(crate) struct Members {
     hosts: Vec<Member>,
     /// The newest committed configuration.
     pub(crate) configuration: Configuration,
+    pub(crate) damage: Damage,
 }
 
 impl Members {
     pub fn new(seed: u64, count: usize) -> Self {
         let hosts = (0..count).map(|index| Member::new(seed, index)).collect();
-        Self { hosts, configuration: bootstrap_entries(&founders(count)).1 }
+        Self { hosts, configuration: bootstrap_entries(&founders(count)).1, damage: Damage::default() }
     }
 
     #[track_caller]
@@ -52,6 +54,12 @@ impl Members {
     /// Running processes of current members.
     pub fn alive(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.len()).filter(|member| self[*member].process.is_some() && self.is_member(*member))
+    }
+
+    /// The other running members that have all their data.
+    pub fn healthy_besides(&self, member: usize) -> impl Iterator<Item = usize> + '_ {
+        self.alive()
+            .filter(move |other| *other != member && self[*other].is_intact() && self[*other].has_state())
     }
 
     pub fn pick_alive(&self, rng: &mut Rng) -> Option<usize> {

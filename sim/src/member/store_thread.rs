@@ -1,35 +1,19 @@
 //! The thread of a member's state store: executes its work in order. Each task takes a random time.
 
-use crate::checks::invariants::Checker;
 use crate::engine::clock::MILLISECOND;
-use crate::engine::event::Job;
-use crate::engine::simulation::Simulation;
-use crate::engine::world::World;
+use crate::engine::text::about;
+use crate::member::hosts::Hosts;
 use crate::member::store::SimStore;
-use crate::recording::text::about;
+use crate::member::timer::Job;
 use quorate_core::kv::mvcc::Cleaning;
 use quorate_core::member::{StateInput, StoreDone, StoreWork};
 use quorate_core::types::BatchNumber;
 
-impl Simulation {
+impl Hosts<'_> {
     pub fn on_store_work(&mut self, member: usize, task: StoreWork) {
-        match task {
-            StoreWork::Persist { applied, after, .. } => {
-                let reported = self.world.members.process(member).reported;
-                if after > reported {
-                    let text = about!(
-                        [member, applied],
-                        "{member} stores its state at {applied} before write {after} is durable; \
-                         durable is {reported}"
-                    );
-                    self.world.checks.report(Checker::CommittedIsDurable, text);
-                }
-                self.world.checks.on_persist(member, applied);
-            }
-            StoreWork::Clean(cleaning) => return self.world.clean_later(member, cleaning),
-            _ => {}
+        if let StoreWork::Clean(cleaning) = task {
+            return self.clean_later(member, cleaning);
         }
-        self.snapshot_faults.on_task(&mut self.world, member, &task);
         let process = self.world.members.process_mut(member);
         if matches!(task, StoreWork::Sync | StoreWork::SwitchState { .. }) {
             process.sync_begun_at = process.state.applied();
@@ -44,14 +28,12 @@ impl Simulation {
         if let Some(cleaning) = process.cleaning.take_if(|_| is_write && host.store_rng.permille(200)) {
             process.tasks.push_back(StoreWork::Clean(cleaning));
         }
-        self.world.pump_store(member);
+        self.pump_store(member);
     }
-}
 
-impl World {
     /// A real cleaner has its own thread, so later batches often overtake it, and it may overtake a sync.
     fn clean_later(&mut self, member: usize, cleaning: Cleaning) {
-        let host = &mut self.members[member];
+        let host = &mut self.world.members[member];
         let process = host.process.as_mut().expect("runs");
         if host.store_rng.permille(500) {
             process.cleaning = Some(cleaning);
@@ -66,7 +48,7 @@ impl World {
     }
 
     fn pump_store(&mut self, member: usize) {
-        let host = &mut self.members[member];
+        let host = &mut self.world.members[member];
         let Some(process) = host.process.as_mut().filter(|process| !process.store_busy) else { return };
         let Some(task) = process.tasks.front() else { return };
         process.store_busy = true;
@@ -76,11 +58,11 @@ impl World {
             _ => 2 * MILLISECOND,
         };
         let time = host.store_rng.long_tail(100_000, most);
-        self.plan(member, time, Job::StoreDone);
+        self.world.plan(member, time, Job::StoreDone);
     }
 
     pub fn on_store_done(&mut self, member: usize) {
-        let host = &mut self.members[member];
+        let host = &mut self.world.members[member];
         let process = host.process.as_mut().expect("its store works only while it runs");
         process.store_busy = false;
         let done = match process.tasks.pop_front().expect("something was being done") {
@@ -95,7 +77,9 @@ impl World {
             }
             StoreWork::Clean(cleaning) => {
                 let deleted = host.store.clean(cleaning);
-                self.trace.log(self.now, || about!([member], "{member} deletes {deleted} rows of garbage"));
+                self.world
+                    .trace
+                    .log(self.world.now, || about!([member], "{member} deletes {deleted} rows of garbage"));
                 StoreDone::Cleaned { reader: host.store.reader() }
             }
             StoreWork::BeginState { state, anew } => {
@@ -129,7 +113,7 @@ impl World {
                 return self.pump_store(member);
             }
         };
-        self.send_to_state_half(member, StateInput::Store(done));
+        self.world.send_to_state_half(member, StateInput::Store(done));
         self.pump_store(member);
     }
 }

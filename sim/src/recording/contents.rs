@@ -1,7 +1,7 @@
 //! The contents of a member's state as named items, so that two states can be compared.
 
-use super::text::{Text, about};
 use super::words;
+use crate::engine::text::{Text, about};
 use quorate_core::command::Range;
 use quorate_core::machine::View;
 use quorate_core::types::KeyRange;

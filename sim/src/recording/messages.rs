@@ -1,9 +1,9 @@
 //! Messages between members, as the actors send and receive them. The transport between them is not observed.
 
-use super::subject::Subject;
-use super::text::{Text, about};
 use super::{Kind, Lane, Recording, Topic, words};
 use crate::engine::clock::{MILLISECOND, Nanos};
+use crate::engine::subject::Subject;
+use crate::engine::text::{Text, about};
 use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
 use quorate_core::member::LogInput;
 
@@ -13,7 +13,7 @@ const LATE: Nanos = 30 * MILLISECOND;
 const EQUAL_MAX: usize = 4;
 
 impl Recording {
-    pub(super) fn add_sent(&mut self, at: Nanos, envelope: &Envelope) {
+    pub fn add_sent(&mut self, at: Nanos, envelope: &Envelope) {
         let (from, to) = (words::index(envelope.from), words::index(envelope.to));
         let (topic, text) = self.describe(envelope);
         self.add(at, Lane::Member(from), Kind::Message { to, arrival: None, topic }, text);

@@ -1,8 +1,8 @@
 //! Operations of clients and commands in the log, with their subjects.
 
-use super::subject::Subject;
-use super::text::Text;
 use super::{Kind, Lane, Recording};
+use crate::engine::subject::Subject;
+use crate::engine::text::Text;
 use quorate_checker::history::{Delivery, OpId, Outcome, Request};
 use quorate_core::command::{Command, Op, Txn};
 use quorate_core::kv::auth::{AuthChange, Caller};
@@ -37,7 +37,7 @@ impl Recording {
         self.add(self.now, Lane::Member(member), Kind::Service, text.with(op));
     }
 
-    pub(super) fn caller(&self, caller: Caller) -> Text {
+    pub fn caller(&self, caller: Caller) -> Text {
         let user = if let Caller::User(id) = caller { self.users.get(&id) } else { None };
         user.cloned().unwrap_or_else(|| format!("{caller:?}").into())
     }
@@ -62,13 +62,13 @@ impl Recording {
     }
 
     /// A step of an operation has the subjects and causes of the call, and follows from the earlier steps.
-    pub(super) fn step_of(&self, op: OpId, words: String) -> Text {
+    pub fn step_of(&self, op: OpId, words: String) -> Text {
         Text { words, ..self.calls.get(&op).cloned().unwrap_or_default() }.with(op).because_of([op])
     }
 }
 
 /// The things that a command may change.
-pub(super) fn changed_by(command: &Command) -> Vec<Subject> {
+pub fn changed_by(command: &Command) -> Vec<Subject> {
     match command {
         Command::Put(put) => vec![put.key.to_vec().into()],
         Command::DeleteRange(delete) => vec![delete.range.key.to_vec().into()],

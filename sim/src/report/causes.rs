@@ -5,7 +5,7 @@
 //! for a rare or decisive event, and the walk visits the nearest notes first.
 
 use crate::engine::clock::SECOND;
-use crate::recording::subject::Subject;
+use crate::engine::subject::Subject;
 use crate::recording::{Kind, Lane, Note, Topic};
 use std::collections::{BTreeSet, HashMap};
 

@@ -4,13 +4,13 @@
 //! moment, most of these runs escape the violation. After it, none does.
 
 use super::Report;
-use crate::checks::invariants::Checker;
+use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::jobs::run_each;
 use crate::engine::randomness::Redraw;
-use crate::engine::run::run;
 use crate::faults::schedule::Schedule;
 use crate::recording::{Note, words};
+use crate::run::run;
 use indicatif::ProgressBar;
 use std::collections::BTreeMap;
 

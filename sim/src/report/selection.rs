@@ -1,9 +1,10 @@
 //! Selects the few notes of a run that explain its violation.
 
 use super::causes::{self, Cause};
-use crate::checks::invariants::{Checker, Violation};
+use crate::engine::checker::Checker;
 use crate::engine::clock::Nanos;
-use crate::recording::subject::Subject;
+use crate::engine::subject::Subject;
+use crate::engine::verdict::Violation;
 use crate::recording::{Kind, Lane, Note, Recording};
 use std::collections::{BTreeSet, HashMap};
 

@@ -3,8 +3,8 @@
 use super::*;
 use crate::engine::clock::SECOND;
 use crate::engine::randomness::Redraw;
+use crate::engine::text::{Text, about};
 use crate::faults::nemesis;
-use crate::recording::text::{Text, about};
 use crate::recording::{Kind, Lane, Topic};
 use crate::seeds::seeds;
 use quorate_core::types::{LogIndex, Term};

@@ -3,17 +3,16 @@
 use super::Checked;
 use super::machine::{BUMP, Disk, Flags, Machine, WAL, keys, seed};
 use super::process::View;
-use crate::checks::{inspection::through_snapshot, invariants::Checker};
+use crate::checks::inspection::through_snapshot;
+use crate::engine::checker::Checker;
 use crate::engine::randomness::Rng;
 use quorate_core::cluster::backup::{Branch, Refusal, Writer, admit, bump_beyond, is_stale, newest};
 use quorate_core::member::LogInput;
 use quorate_core::types::{ClusterId, LineageId, LogId, LogIndex, StateNumber};
 use quorate_core::wal::{BOOTSTRAP_TERM, Identity, Planner, Record, bootstrap_entries};
 use quorate_etcd::Destination;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 #[derive(Default)]
 pub(super) struct Bucket {

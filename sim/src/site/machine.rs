@@ -3,16 +3,19 @@
 use super::bucket::{Bucket, restore};
 use super::process::{End, Process, View};
 use super::{Checked, ELECTION_TIMEOUT};
-use crate::checks::invariants::Checker;
+use crate::engine::checker::Checker;
 use crate::engine::randomness::Rng;
 use quorate_core::cluster::auto_join::{Applicant, Application, Plan, graduation, seat};
-use quorate_core::cluster::{joining::Place, start::first_members, survivors::continue_alone};
+use quorate_core::cluster::joining::Place;
+use quorate_core::cluster::start::first_members;
+use quorate_core::cluster::survivors::continue_alone;
 use quorate_core::command::{Command, MemberAttributes, Put, Range};
 use quorate_core::machine::{Machine as State, MachineLimits, MachineSettings, stored_applied};
 use quorate_core::member::Body;
 use quorate_core::types::{ClusterId, KeyRange, LineageId, LogIndex, MemberId, Now};
 use quorate_core::wal::{Identity, Planner, Recovered, Recovery, WalSettings, bootstrap_entries};
-use quorate_testkit::{MemoryStore, disk::SimDisk};
+use quorate_testkit::MemoryStore;
+use quorate_testkit::disk::SimDisk;
 use rand_core::RngCore as _;
 use std::collections::{BTreeMap, BTreeSet};
 

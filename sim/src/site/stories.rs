@@ -3,7 +3,7 @@
 
 use super::machine::{Disk, Flags, Run};
 use super::{Checked, Site};
-use crate::checks::invariants::Checker;
+use crate::engine::checker::Checker;
 use quorate_core::command::{Alarm, AlarmChange, AlarmKind, Command};
 use quorate_core::types::MemberId;
 use std::collections::{BTreeMap, BTreeSet};

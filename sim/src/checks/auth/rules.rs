@@ -1,13 +1,11 @@
 //! A model of the permissions, derived from the log. It uses plain maps and linear search, so that it is
 //! independent of the production code.
 
+use crate::clients::accounts::NOBODY;
 use quorate_core::command::{Command, DeleteRange, Op, Put, Txn};
 use quorate_core::kv::auth::{AuthChange, Caller, Permission, PermissionKind, ROOT, UserId};
 use quorate_core::types::{KeyRange, LeaseId};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The id in a token that is valid but names no user.
-pub const NOBODY: UserId = UserId(0);
 
 /// The verdict of the rules on a command.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -62,10 +60,6 @@ fn after(key: &[u8]) -> Vec<u8> {
 }
 
 impl Rules {
-    pub fn user(&self, name: &str) -> Option<UserId> {
-        self.users.get(name).map(|user| user.id)
-    }
-
     /// The caller with a token that was issued to this user at this revision.
     pub fn caller(&self, name: &str, issued: u64) -> Caller {
         let user = self.users.get(name).filter(|user| user.password_since <= issued);

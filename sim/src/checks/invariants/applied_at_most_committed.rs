@@ -2,7 +2,7 @@
 //! if `commitIndex > lastApplied`).
 
 use super::CheckResult;
-use crate::recording::text::about;
+use crate::engine::text::about;
 use quorate_core::consensus::RaftStatus;
 
 pub(super) fn check(member: usize, status: &RaftStatus) -> CheckResult {

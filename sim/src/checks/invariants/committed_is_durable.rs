@@ -5,7 +5,7 @@
 use super::membership::is_quorum;
 use super::mirror::Mirror;
 use super::{CheckResult, Facts};
-use crate::recording::text::about;
+use crate::engine::text::about;
 use crate::recording::words;
 use quorate_core::consensus::Configuration;
 use quorate_core::types::{LogIndex, MemberId};

@@ -2,13 +2,13 @@
 //! persistent state is updated before responding). Without a durable incarnation, a member could use the same
 //! request ids again after a crash.
 
-use super::{Checker, Facts, Verdict};
-use crate::recording::subject::Subject;
-use crate::recording::text::about;
+use super::{Checker, Facts, Judged};
+use crate::engine::subject::Subject;
+use crate::engine::text::about;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
 use quorate_core::types::{LogIndex, WriteNumber};
 
-pub(super) fn check(facts: &mut Facts, member: usize, reported: WriteNumber, sent: &Envelope) -> Verdict {
+pub(super) fn check(facts: &mut Facts, member: usize, reported: WriteNumber, sent: &Envelope) -> Judged {
     let subject = match sent.message {
         Message::Raft(RaftMessage::Appended { matched, .. }) => Subject::from(matched),
         _ => Subject::from(sent.term),

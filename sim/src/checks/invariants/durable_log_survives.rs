@@ -1,11 +1,11 @@
 //! Entries that a disk reported as durable survive a crash (Raft Figure 2: `log[]` is persistent state,
 //! updated before responding).
 
-use super::{Checker, Facts, Verdict, log_matching};
-use crate::recording::text::about;
+use super::{Checker, Facts, Judged, log_matching};
+use crate::engine::text::about;
 use quorate_core::consensus::Consensus;
 
-pub(super) fn check(facts: &mut Facts, member: usize, consensus: &Consensus) -> Verdict {
+pub(super) fn check(facts: &mut Facts, member: usize, consensus: &Consensus) -> Judged {
     let (durable, end) = (facts.members[member].durable_end(), consensus.last());
     let synced = facts.members[member].at(durable.0);
     log_matching::follow(facts, member, consensus).map_err(|text| (Checker::LogMatching, text))?;

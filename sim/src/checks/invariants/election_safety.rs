@@ -1,7 +1,7 @@
 //! At most one leader can be elected in a given term (Raft §5.2, Figure 3: Election Safety).
 
 use super::{CheckResult, Facts};
-use crate::recording::text::about;
+use crate::engine::text::about;
 use quorate_core::types::Term;
 
 pub(super) fn elected(facts: &mut Facts, member: usize, term: Term) -> CheckResult {

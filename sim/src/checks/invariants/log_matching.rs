@@ -4,8 +4,8 @@
 
 use super::{CheckResult, Facts};
 use crate::checks::ensure::ensure;
-use crate::engine::trace::Hash128;
-use crate::recording::text::about;
+use crate::engine::hash::Hash128;
+use crate::engine::text::about;
 use quorate_core::consensus::{Consensus, Entry, Payload};
 use quorate_core::types::LogIndex;
 

@@ -2,7 +2,7 @@
 //! votes and copies by the last configuration in its log, committed or not (Raft §6).
 
 use super::{CheckResult, Facts};
-use crate::recording::text::about;
+use crate::engine::text::about;
 use quorate_core::consensus::Configuration;
 use quorate_core::types::{LogId, LogIndex, MemberId, RequestId, Term};
 

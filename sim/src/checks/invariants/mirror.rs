@@ -1,6 +1,6 @@
 //! A copy of one member's log as seen from outside, and how much of it is durable.
 
-use crate::engine::trace::Hash128;
+use crate::engine::hash::Hash128;
 use quorate_core::types::{LogId, LogIndex, MemberId, Revision, Term, WriteNumber};
 use std::collections::VecDeque;
 

@@ -3,7 +3,7 @@
 
 use super::{CheckResult, Facts};
 use crate::checks::ensure::ensure;
-use quorate_core::types::{LogId, LogIndex};
+use quorate_core::types::{LogId, LogIndex, WriteNumber};
 
 pub(super) fn check(facts: &Facts, member: usize, applied: LogId) -> CheckResult {
     let log = &facts.members[member];
@@ -15,6 +15,21 @@ pub(super) fn check(facts: &Facts, member: usize, applied: LogId) -> CheckResult
         [member, applied],
         "{member} stores its state at {applied}, but its log is durable only through {}",
         log.durable_end()
+    );
+    Ok(())
+}
+
+/// `after`: the write to the log that the batch must follow. `reported`: the newest that the log half knows as durable.
+pub(super) fn follows_write(
+    member: usize,
+    applied: LogId,
+    after: WriteNumber,
+    reported: WriteNumber,
+) -> CheckResult {
+    ensure!(
+        after <= reported,
+        [member, applied],
+        "{member} stores its state at {applied} before write {after} is durable; durable is {reported}"
     );
     Ok(())
 }

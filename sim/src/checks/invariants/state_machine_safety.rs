@@ -3,7 +3,7 @@
 //! soon as they are committed.
 
 use super::{CheckResult, Facts};
-use crate::recording::text::{Text, about};
+use crate::engine::text::{Text, about};
 use quorate_core::consensus::{Consensus, Payload, RaftStatus};
 use quorate_core::types::{LogId, LogIndex};
 

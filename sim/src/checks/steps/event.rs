@@ -1,12 +1,14 @@
 //! One step of a half, as the checks receive it.
 
+use crate::member::event::Position;
 use quorate_core::consensus::{Configuration, Envelope, Message, RaftMessage, Settings};
 use quorate_core::member::{
     LogEffect, LogHalf, LogInput, MemberEvent, MemberSettings, StateEffect, StateHalf, StoreDone, ToStateHalf,
 };
-use quorate_core::types::{LogId, LogIndex, MemberId, Monotonic, Term};
+use quorate_core::types::{LogId, MemberId, Monotonic};
 use quorate_testkit::MemoryStore;
-use std::{collections::BTreeSet, fmt};
+use std::collections::BTreeSet;
+use std::fmt;
 
 /// A follower with a nearly full disk may drop a larger append.
 const ADMITTED_BYTES: usize = 64 << 10;
@@ -39,43 +41,6 @@ pub(super) struct StateStep<'a> {
     pub state: &'a StateHalf<MemoryStore>,
     pub raft: &'a Settings,
     pub settings: &'a MemberSettings,
-}
-
-/// The Raft state of a member between two steps.
-#[derive(Clone, Copy)]
-pub(super) struct Position {
-    pub is_open: bool,
-    pub term: Term,
-    pub vote: Option<MemberId>,
-    pub leader: Option<MemberId>,
-    pub leads: bool,
-    pub last: LogId,
-    pub durable: LogIndex,
-    pub commit: LogIndex,
-    pub applied: LogIndex,
-    pub proposals: u64,
-    pub deferred: usize,
-    pub reads: usize,
-}
-
-impl Position {
-    pub fn of(log: &LogHalf) -> Self {
-        let status = log.consensus().status();
-        Self {
-            is_open: log.is_open(),
-            term: status.term,
-            vote: log.consensus().vote(),
-            leader: status.leader,
-            leads: status.leader == Some(status.member),
-            last: log.consensus().last(),
-            durable: status.durable,
-            commit: status.committed,
-            applied: status.applied,
-            proposals: status.proposals_pending,
-            deferred: log.consensus().deferred_proposals(),
-            reads: log.backlog().iter().find(|count| count.0 == "pending reads").map_or(0, |count| count.1),
-        }
-    }
 }
 
 impl LogStep<'_> {

@@ -1,22 +1,21 @@
 //! Checks that the cluster serves during a standing cut and after the faults, and that members catch up.
 
-use crate::checks::invariants::Checker;
-use crate::checks::view::ClusterView;
 use crate::clients::sessions::Sessions;
+use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::{Event, Phase};
+use crate::engine::counters::FaultClass;
 use crate::engine::network::SlowLink;
+use crate::engine::nodes::Timed;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::engine::world::World;
-use crate::faults::control::Control;
-use crate::faults::illness::Patient;
-use crate::faults::memory_rot::MemoryRotState;
-use crate::faults::schedule::{Fault, FaultClass, SlowReturn};
+use crate::engine::text::about;
+use crate::faults::schedule::SlowReturn;
 use crate::member::members::Members;
-use crate::recording::text::{Text, about};
+use crate::member::timer::HostTimer;
+use crate::member::world::World;
+use crate::setting::phase::Phase;
 use quorate_checker::history::{OpId, Outcome, Refused};
 use quorate_core::types::{LogIndex, Term};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A write must succeed, or a leader be elected, within this many election timeouts.
 pub(crate) const TIMEOUTS_MAX: Nanos = 10;
@@ -30,8 +29,6 @@ const PROBE_PAUSE: Nanos = 100 * MILLISECOND;
 const RETURN_MAX: Nanos = 60 * SECOND;
 /// Longer than any run: the member stays down until the simulator starts it.
 const FOREVER: Nanos = 1_000 * SECOND;
-/// The id of the standing cut among the disturbances.
-const CUT: u64 = u64::MAX;
 /// The minimum simulated duration of a run.
 pub(crate) const RUN_MIN: Nanos = 60 * SECOND;
 /// After every member has accepted a write, the term must stay the same for this many election timeouts.
@@ -53,8 +50,35 @@ pub(crate) struct LivenessChecks {
     pub(crate) late: Option<usize>,
     returning: Option<Returning>,
     patient: Option<Patient>,
-    /// When a leader last began to yield to a member with a higher priority.
-    pub(crate) yielded: Option<Nanos>,
+}
+
+/// The time has come to send a write to this member.
+#[derive(Debug)]
+pub(super) struct Probe {
+    pub member: usize,
+}
+
+impl Timed for Probe {}
+
+/// An ill member and the others. While the illness lasts, each healthy member must accept a write, and the ill member
+/// must not keep the lead.
+#[derive(Debug)]
+struct Patient {
+    member: usize,
+    /// The healthy members, and whether each has accepted a write.
+    healthy: BTreeMap<usize, bool>,
+}
+
+impl Patient {
+    fn check(&self, world: &World) {
+        let ill = self.member;
+        if let Some((&member, _)) = self.healthy.iter().find(|(_, has_served)| !**has_served) {
+            let text = about!([member, ill], "{member} accepts no write, although only {ill} is ill");
+            world.verdict.report(Checker::Liveness, text);
+        } else if world.members[ill].leads() {
+            world.verdict.report(Checker::Liveness, about!([ill], "{ill} is ill, but keeps the lead"));
+        }
+    }
 }
 
 /// A member that catches up over a slow link.
@@ -68,7 +92,7 @@ struct Returning {
 
 impl LivenessChecks {
     /// Whether this member catches up over a slow link. Its clients may time out.
-    pub fn is_returning(&self, member: usize) -> bool {
+    fn is_returning(&self, member: usize) -> bool {
         self.returning.as_ref().is_some_and(|returning| returning.member == member)
     }
 
@@ -81,29 +105,25 @@ impl LivenessChecks {
     /// Begins the standing cut. Every running member gets a write, because any of them may reach a quorum.
     pub fn begin_cut(&mut self, world: &mut World, sessions: &mut Sessions) {
         let timeout = world.parameters.election;
-        let fault = world.schedule.standing_cut.clone().expect("only then is there such a phase");
-        world.fault_counters.fired(fault.class());
+
         self.since = Some(world.now);
         self.term = world.members.max_term();
-        if let Fault::Ill { illness, leads } = fault {
-            self.patient = Patient::infect(world, illness, leads, CUT);
-        } else {
-            world.disturb(CUT, &fault);
-        }
+        let ill = world.members.iter().position(|host| host.faults.illness.is_some());
+        self.patient = ill.map(|member| Patient {
+            member,
+            healthy: world.members.healthy_besides(member).map(|other| (other, false)).collect(),
+        });
         if let Some(patient) = &self.patient {
             // An earlier write could succeed before the illness has had its effect.
-            patient
-                .healthy
-                .keys()
-                .for_each(|&member| world.after(TIMEOUTS_MAX * timeout, Event::Probe { member }));
-            return world.after(2 * TIMEOUTS_MAX * timeout, Event::Phase(Phase::CutJudged));
+            patient.healthy.keys().for_each(|&member| world.after(TIMEOUTS_MAX * timeout, Probe { member }));
+            return world.after(2 * TIMEOUTS_MAX * timeout, Phase::CutJudged);
         }
         for member in 0..world.members.len() {
             if world.members[member].process.is_some() {
                 sessions.probe(world, member);
             }
         }
-        world.after(TIMEOUTS_MAX * timeout, Event::Phase(Phase::CutJudged));
+        world.after(TIMEOUTS_MAX * timeout, Phase::CutJudged);
     }
 
     /// From now on there must be a leader, and every running member must accept a write in time.
@@ -112,7 +132,7 @@ impl LivenessChecks {
         if led == 0 {
             let text =
                 format!("no leader within {TIMEOUTS_MAX} election timeouts after all faults were healed");
-            world.checks.report(Checker::Liveness, text);
+            world.verdict.report(Checker::Liveness, text);
         }
         world.alive_since = Some(world.now);
         self.waiting = world.members.alive().collect();
@@ -121,33 +141,20 @@ impl LivenessChecks {
         }
     }
 
-    /// The checks of each step judge whether the leader had a reason to yield.
-    pub fn has_yielded_recently(&self, world: &World) -> bool {
-        self.yielded.is_some_and(|at| at + 2 * STEADY_TIMEOUTS * world.parameters.election > world.now)
-    }
-
-    /// A leader with a diverged state steps down, which changes the term.
-    pub fn has_diverged_recently(world: &World, memory_rot: &MemoryRotState) -> bool {
-        let recently = 2 * STEADY_TIMEOUTS * world.parameters.election;
-        memory_rot.last_divergence.is_some_and(|at| at + recently > world.now)
-    }
-
-    /// Whether a member waits for a correct state, or the cluster for the successor of such a leader.
-    pub fn is_replacing_state(world: &World, memory_rot: &MemoryRotState) -> bool {
-        let waits = |member: usize| world.members.process(member).view.check_not_diverged().is_err();
-        Self::has_diverged_recently(world, memory_rot) || world.members.alive().any(waits)
-    }
-
-    pub fn plan_stop(&mut self, world: &mut World) {
+    pub fn plan_stop(&mut self, world: &mut World, late_return: Option<usize>) {
         let stop = (world.now + SECOND).max(RUN_MIN.saturating_sub(3 * SECOND));
-        let stop = self.plan_late_return(world, stop);
-        world.at(stop, Event::Phase(Phase::Stopping));
+        let stop = self.plan_late_return(world, late_return, stop);
+        world.at(stop, Phase::Stopping);
     }
 
     /// See [`crate::faults::schedule::Schedule::slow_return`].
-    pub fn begin_slow_return(&mut self, control: &mut Control) -> bool {
-        let world = &mut *control.world;
-        let Some(SlowReturn { member, state_ms, delay_ms }) = world.schedule.slow_return else {
+    pub fn begin_slow_return(
+        &mut self,
+        world: &mut World,
+        slow_return: Option<SlowReturn>,
+        committed: LogIndex,
+    ) -> bool {
+        let Some(SlowReturn { member, state_ms, delay_ms }) = slow_return else {
             return false;
         };
         if !can_spare(&world.members, member) {
@@ -162,42 +169,40 @@ impl LivenessChecks {
         world.network.slow = Some(link);
         let away = world.parameters.limits.absent_after.as_nanos() as Nanos + SECOND;
         let until = world.now + away + RETURN_MAX;
-        self.returning = Some(Returning { member, until, committed: world.checks.committed() });
-        control.kill(member, Some(away));
+        self.returning = Some(Returning { member, until, committed });
+        world.kill_after(member, 0, away);
         true
     }
 
     /// Whether the member has applied what was committed at the last check.
-    pub fn has_returned(&mut self, cluster: &mut ClusterView) -> bool {
-        let committed = cluster.checks.committed();
+    pub fn has_returned(&mut self, world: &World, committed: LogIndex) -> bool {
         let returning = self.returning.as_mut().expect("only then");
         let goal = std::mem::replace(&mut returning.committed, committed);
         let (member, until) = (returning.member, returning.until);
-        let applied = cluster.members[member].process.as_ref().map(|process| process.view.applied().index);
-        if applied < Some(goal) && cluster.now > until {
+        let applied = world.members[member].process.as_ref().map(|process| process.view.applied().index);
+        if applied < Some(goal) && world.now > until {
             let text = format!("with its slow link does not catch up: it has applied {applied:?} of {goal}");
-            cluster.checks.blame(Checker::Liveness, member, text);
+            world.verdict.blame(Checker::Liveness, member, text);
         }
         applied >= Some(goal)
     }
 
     /// See [`crate::faults::schedule::Schedule::late_return`]. Returns the time at which clients stop.
-    fn plan_late_return(&mut self, world: &mut World, stop: Nanos) -> Nanos {
-        let Some(member) = world.schedule.late_return.filter(|member| can_spare(&world.members, *member))
-        else {
+    fn plan_late_return(&mut self, world: &mut World, member: Option<usize>, stop: Nanos) -> Nanos {
+        let Some(member) = member.filter(|member| can_spare(&world.members, *member)) else {
             return stop;
         };
         world.fault_counters.fired(FaultClass::LateReturn);
         self.late = Some(member);
         let absent_after = world.parameters.limits.absent_after.as_nanos() as Nanos;
-        let away = absent_after
-            + Rng::new(world.schedule.seed, Purpose::Snapshot, 0).between(SECOND / 2, 3 * SECOND);
+        let away =
+            absent_after + Rng::new(world.outline.seed, Purpose::Snapshot, 0).between(SECOND / 2, 3 * SECOND);
         let (stop, incarnation) = (stop.max(world.now + away), world.members[member].incarnation);
-        world.at(stop - away, Event::Die { member, incarnation, down: FOREVER });
+        world.at(stop - away, HostTimer::Die { member, incarnation, down: FOREVER });
         stop
     }
 
-    pub fn check_cut(&self, world: &mut World) {
+    pub fn check_cut(&self, world: &World) {
         let (since, before) = (self.since.expect("it was cut"), self.term);
         if let Some(patient) = &self.patient {
             patient.check(world);
@@ -213,12 +218,12 @@ impl LivenessChecks {
                  {TIMEOUTS_MAX} election timeouts",
                 since as f64 / 1e9
             );
-            world.checks.report(Checker::Liveness, text);
+            world.verdict.report(Checker::Liveness, text);
         }
         let grown = world.members.max_term().0.saturating_sub(before.0);
         if grown > TERMS_MAX && grown < SKIPPED_TERMS_MIN {
             let text = format!("the term grew by {grown} under a cut that leaves one member a quorum");
-            world.checks.report(Checker::Liveness, text);
+            world.verdict.report(Checker::Liveness, text);
         }
     }
 
@@ -234,13 +239,11 @@ impl LivenessChecks {
     pub fn on_probed(
         &mut self,
         world: &mut World,
-        memory_rot: &MemoryRotState,
         sessions: &mut Sessions,
+        member: usize,
         op: OpId,
         outcome: &Outcome,
     ) {
-        let member =
-            usize::try_from(op / 1_000_000).expect("small") - crate::clients::sessions::PROBES as usize;
         // As in etcd, a learner accepts no writes.
         let is_learner = matches!(outcome, Outcome::Refused(Refused::Other(why)) if why == "Learner");
         if world.phase == Phase::Cut && !is_learner && !matches!(outcome, Outcome::Ok { .. }) {
@@ -261,20 +264,20 @@ impl LivenessChecks {
                 if why.starts_with("TooManyRequests") || why == "Diverged" =>
             {
                 self.waiting.insert(member);
-                world.after(PROBE_PAUSE, Event::Probe { member });
+                world.after(PROBE_PAUSE, Probe { member });
             }
             // A member with a diverged state drops its pending requests.
-            Outcome::Unknown if memory_rot.last_divergence.is_some() => {
+            Outcome::Unknown if world.members.damage.last_divergence.is_some() => {
                 self.waiting.insert(member);
-                world.after(PROBE_PAUSE, Event::Probe { member });
+                world.after(PROBE_PAUSE, Probe { member });
             }
             Outcome::Refused(_) | Outcome::Unknown => {
                 let text = format!("rejects a write, although all faults are healed: {outcome:?}");
-                world.checks.blame(Checker::Liveness, member, text);
+                world.verdict.blame(Checker::Liveness, member, text);
             }
         }
         if self.probes.is_empty() && self.waiting.is_empty() {
-            world.after(0, Event::Phase(Phase::Accepted));
+            world.after(0, Phase::Accepted);
         }
     }
 
@@ -290,31 +293,18 @@ impl LivenessChecks {
                 "has rejected every write for {TIMEOUTS_MAX} election timeouts, although \
                  all faults are healed"
             );
-            return world.checks.blame(Checker::Liveness, member, text);
+            return world.verdict.blame(Checker::Liveness, member, text);
         }
         self.waiting.remove(&member);
         let op = sessions.probe(world, member);
         self.probes.insert(op);
     }
 
-    /// Once all members run the same release, the cluster must use everything that this release supports.
-    pub fn unfinished_upgrade(world: &World) -> Option<Text> {
-        let members = world.members.current();
-        let supported = members.iter().map(|member| world.feature_level(*member)).min()?;
-        let lags = |member: usize| {
-            let process = world.members[member].process.as_ref();
-            process.is_some_and(|process| process.view.feature_levels().cluster() < supported)
-        };
-        let all_run = members.iter().all(|member| world.members[*member].process.is_some());
-        let member = members.iter().copied().find(|member| lags(*member)).filter(|_| all_run)?;
-        Some(about!([member], "all members support feature level {supported}, but {member} does not use it"))
-    }
-
     /// A request without a response is a violation if it was sent after all faults were healed.
-    pub fn check_silence(&self, cluster: &mut ClusterView, op: OpId, member: usize, invoked: Nanos) {
-        if cluster.members.is_member(member)
+    pub fn check_silence(&self, world: &World, op: OpId, member: usize, invoked: Nanos) {
+        if world.members.is_member(member)
             && !self.is_returning(member)
-            && cluster.alive_since.is_some_and(|alive_since| invoked >= alive_since)
+            && world.alive_since.is_some_and(|alive_since| invoked >= alive_since)
         {
             let text = about!(
                 [member, op],
@@ -322,7 +312,7 @@ impl LivenessChecks {
                  faults are healed",
                 invoked as f64 / 1e9
             );
-            cluster.checks.report(Checker::Liveness, text);
+            world.verdict.report(Checker::Liveness, text);
         }
     }
 }

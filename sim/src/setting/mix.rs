@@ -1,5 +1,6 @@
 //! The shape of a run's data, and the optional parts of its workload.
 
+use crate::engine::clock::Nanos;
 use crate::engine::randomness::{Purpose, Rng};
 use serde::{Deserialize, Serialize};
 
@@ -92,6 +93,16 @@ impl Mix {
         }
         key
     }
+}
+
+/// The parameters of a run's workload.
+#[derive(Clone, Copy, Debug)]
+pub struct WorkloadShape {
+    /// The maximum pause between two operations of a client.
+    pub pause: Nanos,
+    pub write_permille: u64,
+    pub value_bytes: u64,
+    pub mix: Mix,
 }
 
 #[cfg(test)]

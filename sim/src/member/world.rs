@@ -1,40 +1,47 @@
 //! The simulated world: the time, the nodes, the members and the network.
 
-use crate::checks::invariants::{Checker, Checks};
-use crate::checks::view::ClusterView;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::{Event, Job, Phase};
+use crate::engine::counters::Counting;
 use crate::engine::network::Network;
-use crate::engine::nodes::{Nodes, post};
-use crate::engine::parameters::Parameters;
+use crate::engine::nodes::{Nodes, Timed, post};
 use crate::engine::randomness::{Purpose, Rng};
-use crate::engine::trace::{SharedTraceLog, Trace};
+use crate::engine::text::{Text, about};
+use crate::engine::verdict::Verdict;
 use crate::engine::wire::Wire;
-use crate::faults::schedule::Schedule;
-use crate::member::host::{FaultCounters, Member};
+use crate::member::host::{Half, Member};
 use crate::member::members::{CLUSTER, Members, peer_urls};
-use crate::recording::text::{Text, about};
+use crate::member::timer::{HostTimer, Job};
+use crate::recording::trace::{SharedTraceLog, Trace};
+use crate::setting::outline::Outline;
+use crate::setting::parameters::Parameters;
+use crate::setting::phase::Phase;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::feature_level::FeatureLevel;
+use quorate_core::consensus::Envelope;
 use quorate_core::member::{Body, LogInput, Request, StateInput};
-use quorate_core::types::{ClusterId, MemberId, Monotonic};
+use quorate_core::types::{ClusterId, MemberId, Monotonic, Revision, Term};
 use quorate_testkit::MemoryStore;
-use std::{cell::Cell, rc::Rc};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// For this many election timeouts, an event explains a change of the leader.
+const RECENT_TIMEOUTS: Nanos = 8;
 
 pub(crate) struct World {
     /// The time of madsim's clock during the current event.
     pub now: Nanos,
     pub nodes: Nodes,
-    pub schedule: Schedule,
+    pub outline: Outline,
     pub parameters: Parameters,
     pub members: Members,
     pub network: Network,
     pub wire: Wire,
     pub rng: Rng,
-    pub checks: Checks,
+    pub verdict: Verdict,
     /// The number of members that clients know.
     pub slots_for_clients: Rc<Cell<usize>>,
-    pub fault_counters: FaultCounters,
+    pub fault_counters: Counting,
     pub trace: Trace,
     pub phase: Phase,
     /// Requests sent after this moment must be answered.
@@ -43,37 +50,53 @@ pub(crate) struct World {
     pub cluster: ClusterId,
     /// After a lost quorum, the feature level of the release that all members run.
     pub release: Option<FeatureLevel>,
+    /// The operation of every proposed request.
+    #[expect(clippy::disallowed_types, reason = "only remembers the ids that the log half has assigned")]
+    pub proposed: BTreeMap<quorate_core::types::RequestId, OpId>,
+    /// The newest term with a leader, and when it was elected.
+    pub newest_leader: (Term, Nanos),
+    /// The newest revision that any member has published.
+    pub newest_revision: Revision,
+    /// When a leader last began to yield to a member with a higher priority.
+    pub yielded: Option<Nanos>,
+    /// An operator has begun to change the healed cluster on purpose.
+    pub is_maintained: bool,
+    /// The time that every sync takes in addition, while latencies are measured.
+    pub added_sync_delay: Nanos,
+    /// A fault has replaced the message that is leaving a member, or has dropped it.
+    pub intercepted: Option<Option<Envelope>>,
     pub done: bool,
 }
 
 impl World {
-    pub fn new(schedule: Schedule, ignored: Option<Checker>, trace_log: Option<SharedTraceLog>) -> Self {
-        let (seed, count) = (schedule.seed, schedule.members);
+    pub fn new(outline: Outline, verdict: Verdict, trace_log: Option<SharedTraceLog>) -> Self {
+        let (seed, count) = (outline.seed, outline.members);
         Self {
             now: 0,
             nodes: Nodes::new(count),
-            parameters: Parameters::draw(&schedule),
+            parameters: Parameters::draw(&outline),
             members: Members::new(seed, count),
             network: Network::new(seed),
-            wire: Wire::new(|packet| post(Event::Packet(packet))),
+            wire: Wire::new(|packet| post(HostTimer::Packet(packet))),
             rng: Rng::new(seed, Purpose::Latency, 0),
-            checks: Checks::new(count, ignored),
+            verdict,
             slots_for_clients: Rc::new(Cell::new(count)),
-            fault_counters: FaultCounters::default(),
+            fault_counters: Counting::default(),
             trace: Trace::new(trace_log),
             phase: Phase::Chaos,
             alive_since: None,
             cluster: CLUSTER,
             release: None,
+            proposed: BTreeMap::new(),
+            newest_leader: (Term(0), 0),
+            newest_revision: Revision(0),
+            yielded: None,
+            is_maintained: false,
+            added_sync_delay: 0,
+            intercepted: None,
             done: false,
-            schedule,
+            outline,
         }
-    }
-
-    pub fn view(&mut self) -> ClusterView<'_> {
-        let (now, phase, alive_since) = (self.now, self.phase, self.alive_since);
-        let Self { members, schedule, parameters, trace, checks, fault_counters, .. } = self;
-        ClusterView { now, phase, alive_since, members, schedule, parameters, trace, checks, fault_counters }
     }
 
     /// Adds a line if the trace is recorded.
@@ -81,22 +104,22 @@ impl World {
         self.trace.log(self.now, line);
     }
 
-    pub fn after(&mut self, delay: Nanos, event: Event) {
+    pub fn after(&mut self, delay: Nanos, event: impl Timed) {
         self.at(self.now + delay, event);
     }
 
-    pub fn at(&mut self, at: Nanos, event: Event) {
-        self.nodes.plan(at.max(self.now), event.runs_in().map(|(member, _)| member), event);
+    pub fn at(&mut self, at: Nanos, event: impl Timed) {
+        self.nodes.plan(at.max(self.now), event);
     }
 
     /// Plans a job for the current process of the member.
     pub fn plan(&mut self, member: usize, delay: Nanos, job: Job) {
-        self.after(delay, Event::Job { member, incarnation: self.members[member].incarnation, job });
+        self.after(delay, HostTimer::Job { member, incarnation: self.members[member].incarnation, job });
     }
 
     /// Kills the current process of the member after `delay`. The next one starts `down` later.
     pub fn kill_after(&mut self, member: usize, delay: Nanos, down: Nanos) {
-        self.after(delay, Event::Die { member, incarnation: self.members[member].incarnation, down });
+        self.after(delay, HostTimer::Die { member, incarnation: self.members[member].incarnation, down });
     }
 
     /// Pauses and resumes nodes. A pause begins only once the member has a process.
@@ -111,13 +134,13 @@ impl World {
 
     /// Starts the member after `delay`, unless another of its processes has ended by then.
     pub fn restart_after(&mut self, member: usize, delay: Nanos) {
-        self.after(delay, Event::Restart { member, incarnation: self.members[member].incarnation });
+        self.after(delay, HostTimer::Restart { member, incarnation: self.members[member].incarnation });
     }
 
     /// Sends a request of the simulator itself to a running member. Without `op`, the response is ignored.
     pub fn submit(&mut self, member: usize, op: Option<OpId>, deadline: Option<Monotonic>, body: Body) {
         let Some(process) = self.members[member].process.as_mut() else { return };
-        let local_id = process.open_ticket(op, self.checks.committed());
+        let local_id = process.open_ticket(op);
         let request = Request { local_id, deadline, require_leader: false, body };
         self.send_to_log_half(member, LogInput::Client(request));
     }
@@ -176,13 +199,37 @@ impl World {
     }
 
     pub fn add_host(&mut self) -> (MemberId, Vec<String>) {
-        let host = Member::new(self.schedule.seed, self.members.len());
+        let host = Member::new(self.outline.seed, self.members.len());
         let slot = (host.id, peer_urls(host.id, 0));
         self.members.push(host);
         self.nodes.add_member();
-        self.checks.add_member();
+
         self.slots_for_clients.set(self.members.len());
         slot
+    }
+
+    /// Changes the rate of a member's clock, and plans its next wake-up again.
+    pub fn set_drift(&mut self, member: usize, ppm: i64) {
+        self.members[member].clock.set_drift(self.now, ppm);
+        if let Some(process) = self.members[member].process.as_mut() {
+            process.wake_planned[Half::Log as usize] = None;
+            self.plan(member, 0, Job::Wake { half: Half::Log });
+        }
+    }
+
+    /// Whether a leader had a reason to step down recently: it has yielded, or a state has diverged.
+    pub fn may_change_leader(&self) -> bool {
+        self.is_recent(self.yielded) || self.is_recent(self.members.damage.last_divergence)
+    }
+
+    /// Whether a member waits for a correct state, or the cluster for the successor of such a leader.
+    pub fn is_replacing_state(&self) -> bool {
+        let waits = |member: usize| self.members.process(member).view.check_not_diverged().is_err();
+        self.is_recent(self.members.damage.last_divergence) || self.members.alive().any(waits)
+    }
+
+    fn is_recent(&self, at: Option<Nanos>) -> bool {
+        at.is_some_and(|at| at + RECENT_TIMEOUTS * self.parameters.election > self.now)
     }
 
     /// Draws the latency between a client and a member.

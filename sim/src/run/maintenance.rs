@@ -5,18 +5,19 @@
 //! The added members never start. The strict check of membership changes follows etcd's
 //! `--strict-reconfig-check`.
 
-use crate::checks::invariants::Checker;
+use crate::clients::operators::OrderOutcome;
 use crate::clients::sessions::Sessions;
-use crate::engine::event::{Event, Phase};
+use crate::engine::checker::Checker;
 use crate::engine::network::MEMBERS_MAX;
-use crate::engine::world::World;
+use crate::engine::text::{Text, about};
 use crate::member::members::{Members, peer_urls};
-use crate::recording::text::{Text, about};
+use crate::member::world::World;
+use crate::setting::phase::Phase;
 use quorate_checker::history::OpId;
 use quorate_core::command::{AlarmKind, Command, Put, RequestError, prepare};
 use quorate_core::consensus::MembershipChange::{self, Promote, Remove};
 use quorate_core::kv::auth::Caller;
-use quorate_core::member::{Body, MemberReply};
+use quorate_core::member::Body;
 use quorate_core::types::MemberId;
 use quorate_core::types::entry::ChangeError;
 use std::collections::VecDeque;
@@ -31,7 +32,6 @@ pub(crate) const fn is_op(op: OpId) -> bool {
 
 #[derive(Debug, Default)]
 pub(crate) struct Maintenance {
-    pub(crate) has_begun: bool,
     /// The first step is in progress. The number is at most proportional to that of the voters.
     steps: VecDeque<Step>,
     expects_alarm: bool,
@@ -57,13 +57,13 @@ impl Maintenance {
             let host = &world.members[*member];
             host.is_intact() && host.process.is_some() && voters.contains(member)
         };
-        let is_due = world.schedule.measures_latency
-            && !self.has_begun
+        let is_due = world.outline.measures_latency
+            && !world.is_maintained
             && voters.len() >= 3
             && world.members.len() + voters.len() < MEMBERS_MAX
             && world.members.current().iter().all(is_healthy);
         let Some(leader) = world.members.leader().filter(|_| is_due) else { return false };
-        self.has_begun = true;
+        world.is_maintained = true;
         self.steps.push_back(Step::Wait);
         self.plan_announcements(world, &voters);
         self.plan_oversized_put(world, &voters);
@@ -79,7 +79,7 @@ impl Maintenance {
         } else {
             self.plan_change(world, &[leader], Remove(world.members[successor].id), Ok(()));
         }
-        world.after(0, Event::Phase(Phase::Maintaining));
+        world.after(0, Phase::Maintaining);
         true
     }
 
@@ -181,40 +181,40 @@ impl Maintenance {
         self.steps.push_back(Step::Ask { member, text, body, expected });
     }
 
-    /// Takes the next step. After the last one, the members must agree again.
-    pub fn maintain(&mut self, world: &mut World, sessions: &mut Sessions) {
+    /// Takes the next step. After the last one, the members must agree again. Returns the request to send, if any.
+    pub fn maintain(&mut self, world: &mut World, sessions: &mut Sessions) -> Option<(usize, OpId, Body)> {
         let mut delay = 0;
         match self.steps.front() {
-            None => return world.after(0, Event::Phase(Phase::Stopping)),
+            None => {
+                world.after(0, Phase::Stopping);
+                return None;
+            }
             Some(Step::Ask { member, text, body, .. }) => {
                 let (member, body) = (*member, body.clone());
                 world.log(|| about!([member], "the operator asks {member} to {text}"));
-                let op = sessions.next_world_op(CLIENT);
-                if world.members[member].process.is_none() {
-                    return self.on_answer(world, Err(RequestError::Stopped));
-                }
-                return world.submit(member, Some(op), None, body);
+                return Some((member, sessions.next_world_op(CLIENT), body));
             }
             Some(&Step::Pause(member)) => world.members[member].paused += 1,
             Some(&Step::Resume(member)) => world.members[member].paused -= 1,
             Some(Step::Wait) => delay = 2 * world.parameters.election,
         }
         self.steps.pop_front();
-        world.after(delay, Event::Phase(Phase::Maintaining));
+        world.after(delay, Phase::Maintaining);
+        None
     }
 
-    pub fn on_answer(&mut self, world: &mut World, answer: Result<MemberReply, RequestError>) {
+    pub fn on_outcome(&mut self, world: &mut World, outcome: &OrderOutcome) {
         let Some(Step::Ask { member, text, expected, .. }) = self.steps.pop_front() else {
             unreachable!("only a request has a response")
         };
-        let answer = answer.map(drop);
+        let answer = outcome.clone().map(drop);
         if answer != expected {
             let [answer, expected] = [answer, expected]
                 .map(|result| result.map_or_else(|error| format!("{error:?}"), |()| "success".into()));
             let text = format!("was asked to {text}, and answers with {answer} instead of {expected}");
-            world.checks.blame(Checker::Maintenance, member, text);
+            world.verdict.blame(Checker::Maintenance, member, text);
         }
-        world.after(0, Event::Phase(Phase::Maintaining));
+        world.after(0, Phase::Maintaining);
     }
 
     /// A write that exceeds the quota must raise the alarm NOSPACE.

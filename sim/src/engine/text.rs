@@ -7,8 +7,8 @@ use std::fmt::Display;
 /// with its name: `about!([member, term], "{member} votes twice in term {term}")`.
 macro_rules! about {
     ([$($name:ident),+], $format:literal $(, $argument:expr)* $(,)?) => {{
-        let words = format!($format, $($argument,)* $($name = $crate::recording::text::shown($name.to_owned())),+);
-        $crate::recording::text::Text::from(words)$(.with($name.to_owned()))+
+        let words = format!($format, $($argument,)* $($name = $crate::engine::text::shown($name.to_owned())),+);
+        $crate::engine::text::Text::from(words)$(.with($name.to_owned()))+
     }};
 }
 pub(crate) use about;

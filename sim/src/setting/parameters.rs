@@ -1,9 +1,9 @@
 //! The parameters of a run: timeouts, limits, and the load of clients.
 
-use crate::clients::workload::WorkloadShape;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
-use crate::faults::schedule::{Fault, Schedule};
+use crate::setting::mix::WorkloadShape;
+use crate::setting::outline::Outline;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::consensus::Limits;
 use quorate_core::kv::lease::LeaseLimits;
@@ -54,8 +54,8 @@ pub struct Parameters {
 }
 
 impl Parameters {
-    pub fn draw(schedule: &Schedule) -> Self {
-        let seed = schedule.parameters_of.unwrap_or(schedule.seed);
+    pub fn draw(outline: &Outline) -> Self {
+        let seed = outline.parameters_of;
         let mut rng = Rng::new(seed, Purpose::Parameters, 0);
         // Parameters that only some schedules need have their own random streams, so that removing one does
         // not shift the others.
@@ -63,10 +63,9 @@ impl Parameters {
         let mut state_rng = apart(6);
         let mut link_rng = apart(8);
         // Shorter than the transfer of some states over a slow link.
-        let stall_max =
-            if schedule.slow_return.is_some() { link_rng.between(2_000, 3_000) } else { u64::MAX };
+        let stall_max = if outline.has_slow_return { link_rng.between(2_000, 3_000) } else { u64::MAX };
         let (heartbeat, election) = *rng.pick(&[(100, 1_000), (100, 1_000), (50, 500), (40, 400)]);
-        let tiny = schedule.faults.iter().any(|item| item.fault == Fault::Tiny);
+        let tiny = outline.tiny;
         let mut limits = consensus_limits(&mut rng, &mut state_rng);
         let mut hub = hub_limits(&mut rng, apart(45));
         let mut machine = machine_limits(&mut rng, &mut state_rng, apart(30));
@@ -124,7 +123,7 @@ impl Parameters {
                 scrub_pause: Duration::from_millis(state_rng.below(10)),
             },
         };
-        if schedule.short_log {
+        if outline.short_log {
             let mut rng = apart(2);
             limits.retained_entries = rng.between(0, 10);
             member.sync.entries = rng.between(1, 30);
@@ -132,7 +131,7 @@ impl Parameters {
         // A full store rejects writes until an operator makes room. The checks under a standing cut do not
         // wait that long, so runs with such a cut get no small quota.
         let mut of_quota = apart(3);
-        if schedule.standing_cut.is_none() && of_quota.permille(150) {
+        if !outline.has_standing_cut && of_quota.permille(150) {
             member.quota_bytes = Some(of_quota.between(4 << 10, 16 << 10));
         }
         if rng.permille(500) {
@@ -142,20 +141,20 @@ impl Parameters {
             hub.slice_events = rng.between(1, 20) as usize;
             hub.catch_up_revisions = rng.between(1, 20) as usize;
         }
-        if schedule.mix.is_large() {
+        if outline.mix.is_large() {
             // Work on the whole state must take no more steps than usual, because the checks have deadlines.
             member.snapshot.chunk_bytes += 8 << 10;
             member.snapshot.window_bytes *= 4;
             machine.checkpoint_bytes *= 8;
-            machine.slice_leaves += schedule.mix.bulk_keys.min(8) as usize;
-            member.agreement.scrub_versions += schedule.mix.bulk_keys.min(100) as usize;
+            machine.slice_leaves += outline.mix.bulk_keys.min(8) as usize;
+            member.agreement.scrub_versions += outline.mix.bulk_keys.min(100) as usize;
         }
         let workload = WorkloadShape {
             pause: rng.between(600, 1_000) * MILLISECOND,
             write_permille: rng.between(350, 750),
             // Values are larger in runs with a slow link, so that the transfer of a state takes a while.
-            value_bytes: rng.between(50, 900) * if schedule.slow_return.is_some() { 4 } else { 1 },
-            mix: schedule.mix,
+            value_bytes: rng.between(50, 900) * if outline.has_slow_return { 4 } else { 1 },
+            mix: outline.mix,
         };
         let mut parameters = Self {
             heartbeat: heartbeat * MILLISECOND,
@@ -176,10 +175,10 @@ impl Parameters {
             hides_removals: seed.is_multiple_of(3),
             // Runs with membership changes have no upgrade, because a member that joins after it would need
             // the newer release, too.
-            upgrades: seed % 28 >= 25 && !schedule.reconfigures(),
+            upgrades: seed % 28 >= 25 && !outline.reconfigures,
             fails_log_reads: matches!(seed % 28, 23 | 24),
             strict_reconfig: seed.is_multiple_of(2),
-            priorities: priorities(schedule, apart(44)),
+            priorities: priorities(outline, apart(44)),
             apply_stall: if rng.permille(200) {
                 rng.long_tail(50 * MILLISECOND, 1_500 * MILLISECOND)
             } else {
@@ -310,9 +309,8 @@ fn batch_limits(rng: &mut Rng, mut batch_rng: Rng) -> BatchLimits {
 }
 
 /// Runs that count terms or measure times after the faults have no priorities.
-fn priorities(schedule: &Schedule, mut rng: Rng) -> Vec<u8> {
-    let measures =
-        schedule.measures_latency || schedule.standing_cut.is_some() || schedule.slow_return.is_some();
+fn priorities(outline: &Outline, mut rng: Rng) -> Vec<u8> {
+    let measures = outline.measures_latency || outline.has_standing_cut || outline.has_slow_return;
     let members = if !measures && rng.permille(300) { 7 } else { 0 };
     (0..members).map(|_| *rng.pick(&[0, 1, 2, 2, 3])).collect()
 }

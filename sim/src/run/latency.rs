@@ -7,13 +7,12 @@
 //! A single attempt may be slow for a good reason, such as a new segment or a split vote. So one of
 //! [`ATTEMPTS_MAX`] attempts must be fast enough.
 
-use crate::checks::invariants::Checker;
-use crate::checks::situations::Situation;
 use crate::clients::sessions::Sessions;
+use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::{Event, Phase};
-use crate::engine::world::World;
-use crate::faults::control::Control;
+use crate::engine::situations::Situation;
+use crate::member::world::World;
+use crate::setting::phase::Phase;
 use quorate_checker::history::{OpId, Outcome};
 
 const ONE_WAY: Nanos = 25 * MILLISECOND;
@@ -46,19 +45,9 @@ pub(crate) enum Measurement {
 }
 
 impl Measurement {
-    /// The time that the network adds to every message.
-    pub(crate) const fn network_delay(self) -> Nanos {
-        if matches!(self, Self::Write { .. }) { ONE_WAY } else { 0 }
-    }
-
-    /// The time that the disk adds to every sync.
-    pub(crate) const fn sync_delay(self) -> Nanos {
-        if matches!(self, Self::Write { .. }) { SYNC } else { 0 }
-    }
-
     /// Returns false if the run has no measurement, or has had it.
     pub fn begin(&mut self, world: &mut World, sessions: &mut Sessions) -> bool {
-        let is_due = world.schedule.measures_latency && matches!(*self, Self::Due);
+        let is_due = world.outline.measures_latency && matches!(*self, Self::Due);
         if is_due {
             world.phase = Phase::Measuring;
             self.measure_write(world, sessions, 1);
@@ -68,47 +57,51 @@ impl Measurement {
 
     fn measure_write(&mut self, world: &mut World, sessions: &mut Sessions, attempt: u32) {
         let Some(leader) = world.members.leader() else { return self.end(world) };
+        world.network.added_delay = ONE_WAY;
+        world.added_sync_delay = SYNC;
         *self = Self::Write { op: sessions.probe(world, leader), sent: world.now, attempt };
     }
 
-    pub fn on_write(&mut self, control: &mut Control, answered: OpId, outcome: &Outcome) {
+    pub fn on_write(&mut self, world: &mut World, answered: OpId, outcome: &Outcome) {
         let Self::Write { op, sent, attempt } = *self else { return };
-        let took = control.world.now - sent;
+        let took = world.now - sent;
         if answered != op {
             return;
         }
-        control.world.log(|| format!("measured: a write takes {} ms", took / MILLISECOND));
+        world.network.added_delay = 0;
+        world.added_sync_delay = 0;
+        world.log(|| format!("measured: a write takes {} ms", took / MILLISECOND));
         // A full store rejects the write.
         if took <= WRITE_MAX || !matches!(outcome, Outcome::Ok { .. }) {
-            return self.measure_failover(control, 1);
+            return self.measure_failover(world, 1);
         }
         if attempt < ATTEMPTS_MAX {
-            control.world.fault_counters.reached(Situation::SlowMeasuredWrite);
+            world.fault_counters.reached(Situation::SlowMeasuredWrite);
             *self = Self::Pause { attempt };
-            return control.world.after(WRITE_PAUSE, Event::Phase(Phase::Measuring));
+            return world.after(WRITE_PAUSE, Phase::Measuring);
         }
         let [took, round_trip, sync] = [took, 2 * ONE_WAY, SYNC].map(|time| time / MILLISECOND);
         let text = format!(
             "{ATTEMPTS_MAX} writes at an idle leader were too slow; the last took {took} ms, with round \
              trips of {round_trip} ms and syncs of {sync} ms"
         );
-        control.world.checks.report(Checker::Latency, text);
-        self.end(control.world);
+        world.verdict.report(Checker::Latency, text);
+        self.end(world);
     }
 
-    fn measure_failover(&mut self, control: &mut Control, attempt: u32) {
-        let voters = control.world.members.voters();
-        let may_lead = |voter: &usize| control.world.members[*voter].is_intact();
+    fn measure_failover(&mut self, world: &mut World, attempt: u32) {
+        let voters = world.members.voters();
+        let may_lead = |voter: &usize| world.members[*voter].is_intact();
         let can_spare_one = voters.len() >= 3 && voters.iter().all(may_lead);
-        let Some(leader) = control.world.members.leader().filter(|_| can_spare_one) else {
-            return self.end(control.world);
+        let Some(leader) = world.members.leader().filter(|_| can_spare_one) else {
+            return self.end(world);
         };
-        *self = Self::Failover { killed: control.world.now, attempt, is_fast: false };
-        control.kill(leader, Some(DOWN));
-        control.world.after(KILL_PAUSE, Event::Phase(Phase::Measuring));
+        *self = Self::Failover { killed: world.now, attempt, is_fast: false };
+        world.kill_after(leader, 0, DOWN);
+        world.after(KILL_PAUSE, Phase::Measuring);
     }
 
-    pub fn on_elected(&mut self, world: &mut World) {
+    pub fn on_elected(&mut self, world: &World) {
         if let Self::Failover { killed, is_fast, .. } = self {
             let took = world.now - *killed;
             world.log(|| format!("measured: a new leader after {} ms", took / MILLISECOND));
@@ -117,25 +110,25 @@ impl Measurement {
     }
 
     /// The pause after a write or a kill is over.
-    pub fn resume(&mut self, control: &mut Control) {
+    pub fn resume(&mut self, world: &mut World, sessions: &mut Sessions) {
         let attempt = match *self {
             Self::Pause { attempt } => {
-                return self.measure_write(control.world, control.sessions, attempt + 1);
+                return self.measure_write(world, sessions, attempt + 1);
             }
             Self::Failover { attempt, is_fast: false, .. } => attempt,
-            _ => return self.end(control.world),
+            _ => return self.end(world),
         };
         if attempt < ATTEMPTS_MAX {
-            return self.measure_failover(control, attempt + 1);
+            return self.measure_failover(world, attempt + 1);
         }
         let text =
             format!("none of {ATTEMPTS_MAX} killed leaders was replaced within half an election timeout");
-        control.world.checks.report(Checker::Latency, text);
-        self.end(control.world);
+        world.verdict.report(Checker::Latency, text);
+        self.end(world);
     }
 
     fn end(&mut self, world: &mut World) {
         *self = Self::Done;
-        world.after(0, Event::Phase(Phase::Stopping));
+        world.after(0, Phase::Stopping);
     }
 }

@@ -1,12 +1,23 @@
-//! Runs one seed in a new thread. Returns its outcome, or the assertion that ended it.
+//! A run connects members, clients, checks and faults, and leads them through its phases.
+
+mod actions;
+mod latency;
+mod liveness;
+mod maintenance;
+mod observer;
+mod phases;
+mod recovery;
+mod rooms;
+pub mod simulation;
 
 use crate::checks::history::check_history;
-use crate::checks::invariants::{Checker, Violation};
+use crate::engine::checker::Checker;
 use crate::engine::clock::Nanos;
-use crate::engine::simulation::{Outcomes, Simulation};
 use crate::engine::tasks::block_on;
-use crate::engine::trace::SharedTraceLog;
+use crate::engine::verdict::Violation;
 use crate::faults::schedule::Schedule;
+use crate::recording::trace::SharedTraceLog;
+use crate::run::simulation::{Outcomes, Simulation};
 use crate::site;
 use std::{cell::RefCell, panic, sync::Once, thread};
 
@@ -34,7 +45,8 @@ fn catch_panics() {
 
 const SEED_THREAD: &str = "seed";
 
-/// Runs a schedule and checks its history. `ignored`: a check that cannot fail. `log`: receives the trace.
+/// Runs a schedule in a new thread, and checks its history.
+/// `ignored`: a check that cannot fail. `log`: receives the trace.
 pub fn run(schedule: &Schedule, ignored: Option<Checker>, log: Option<SharedTraceLog>) -> Outcomes {
     catch_panics();
     let schedule = schedule.clone();

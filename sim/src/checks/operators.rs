@@ -1,0 +1,88 @@
+//! Compares the responses to operators with the log, and checks promotions.
+
+use crate::checks::check::{Check, ClusterView};
+use crate::checks::ensure::ensure;
+use crate::clients::event::ClientEvent;
+use crate::clients::operators::OrderOutcome;
+use crate::engine::checker::Checker;
+use crate::engine::text::{Text, about};
+use crate::member::event::Event;
+use crate::member::members::index_of;
+use quorate_checker::history::OpId;
+use quorate_core::command::{Member as Listed, RequestError};
+use quorate_core::types::MemberId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Tenths of the log that a learner must have for its promotion, as in etcd.
+const PROMOTION_TENTHS: u64 = 9;
+
+#[derive(Debug, Default)]
+pub(crate) struct OperatorChecks {
+    outcomes: BTreeMap<OpId, OrderOutcome>,
+}
+
+impl Check for OperatorChecks {
+    /// A learner may become a voter only once it has most of the log, so that commits need not wait for it.
+    fn on_member(&mut self, cluster: &ClusterView, _: usize, event: &Event) {
+        let Event::Reconfigured { entry, before } = *event else { return };
+        for learner in before.learners.intersection(&cluster.members.configuration.voters) {
+            let member = index_of(*learner);
+            let has = cluster.logs.durable_committed(member);
+            if has.0 * 10 < entry.previous().0 * PROMOTION_TENTHS {
+                let text = about!(
+                    [member, entry],
+                    "entry {entry} promotes {member}, which has only the entries through {has}"
+                );
+                cluster.verdict.report(Checker::Promotion, text);
+            }
+        }
+    }
+
+    fn on_client(&mut self, _: &ClusterView, event: &ClientEvent) {
+        if let ClientEvent::OrderEnded { op, outcome } = event {
+            self.outcomes.insert(*op, outcome.clone());
+        }
+    }
+
+    fn on_end(&mut self, cluster: &ClusterView) {
+        if let Err(text) = self.check_membership_changes(cluster) {
+            cluster.verdict.report(Checker::Membership, text);
+        }
+    }
+}
+
+impl OperatorChecks {
+    /// Compares the responses to membership changes with the log: a successful change is in the log once,
+    /// with the members that the response listed, and a rejected one is not in the log.
+    fn check_membership_changes(&self, cluster: &ClusterView) -> Result<(), Text> {
+        let mut logged = BTreeSet::new();
+        for (index, (request, configuration)) in cluster.logs.configurations() {
+            let Some(op) = request.as_ref().and_then(|request| cluster.proposed.get(request)) else {
+                continue;
+            };
+            ensure!(logged.insert(*op), [op], "change {op} is in the log twice, the second time at {index}");
+            let listed = match self.outcomes.get(op) {
+                None | Some(Err(RequestError::OutcomeUnknown { .. })) => continue,
+                Some(outcome) => outcome.as_ref().map_err(|error| {
+                    about!([op], "change {op} was rejected with {error:?}, but is in the log at {index}")
+                })?,
+            };
+            let of = |member: &Listed| (member.id, (member.peer_urls.clone(), member.is_learner));
+            let listed: BTreeMap<_, _> = listed.iter().map(of).collect();
+            let staying = configuration.without_outgoing();
+            let is_learner = |id: &MemberId| staying.learners.contains(id);
+            let urls = staying.peer_urls.iter();
+            let expected: BTreeMap<_, _> =
+                urls.map(|(id, urls)| (*id, (urls.clone(), is_learner(id)))).collect();
+            ensure!(
+                listed == expected,
+                [op],
+                "change {op} returned {listed:?}, but the log has {expected:?}"
+            );
+        }
+        let missing = self.outcomes.iter().find(|(op, outcome)| {
+            outcome.as_ref().is_ok_and(|listed| !listed.is_empty()) && !logged.contains(op)
+        });
+        missing.map_or(Ok(()), |(op, _)| Err(about!([op], "change {op} succeeded, but is not in the log")))
+    }
+}
