@@ -171,6 +171,8 @@ impl Consensus {
         let may_reuse_term = !recovered.holds_only_bootstrap();
         let Recovered { term, vote, commit, before, entries, planner, .. } = recovered;
         let mut membership = Membership::new(applied, configuration);
+        // The state store knows only applied configurations. Without the later ones, a restarted member could
+        // count quorums that the cluster has left behind (Raft §6).
         for entry in entries.iter().filter(|entry| entry.id.index > applied) {
             if let Payload::Configuration { configuration, .. } = &entry.payload {
                 membership.append(entry.id.index, configuration.clone());
@@ -531,6 +533,8 @@ impl Consensus {
             Message::Digest(message) => {
                 return out.push(ConsensusEffect::State(ToStateHalf::Digest { from, message: *message }));
             }
+            // A pre-vote only asks about a term. If it raised this member's term below, a member that cannot
+            // win would still depose the leader (Raft thesis §9.6).
             Message::Raft(RaftMessage::PreVote { end }) => {
                 return self.shared.on_pre_vote(from, term, *end, out);
             }
@@ -548,6 +552,8 @@ impl Consensus {
         // term, because a rejected pre-vote does not raise its term.
         let is_lost = matches!(message, Message::Snapshot(SnapshotMessage::Lost { .. }));
         if term < self.shared.term && !is_lost {
+            // Otherwise a deposed leader could replace the entries of its successor, and a late vote or
+            // acknowledgement would count in a term for which it was not given (Raft §5.1).
             return self.on_stale(from, message, out);
         }
         if term > self.shared.term {

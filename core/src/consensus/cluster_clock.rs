@@ -31,6 +31,8 @@ impl ClusterClock {
     }
 
     pub(super) fn begin(&mut self, now: Monotonic, wall: WallMs) {
+        // This member's wall clock may be behind the previous leader's. The cluster's time would then stand
+        // still until that clock has caught up, and v2 keys would expire late.
         self.began = (now, wall.max(self.logged));
     }
 

@@ -93,6 +93,7 @@ impl Durability {
         self.planner.append(record);
         self.unsealed = true;
         match record {
+            // The sync of an earlier term or vote must not release messages that promise this one.
             Record::HardState { .. } => self.hard_state = HardStateAt::Unsealed,
             Record::Truncate { from } => {
                 // Earlier writes make only the entries before `from` durable. The entries that replace the
@@ -157,6 +158,8 @@ impl Durability {
         if index <= self.durable {
             return self.after_hard_state(envelope);
         }
+        // Several writes may be pending, and the oldest need not have the entries or the term. The message
+        // waits for the first write that covers both.
         let hard_state = match self.hard_state {
             HardStateAt::Durable => WriteNumber::default(),
             HardStateAt::Sealed(number) => number,
@@ -223,6 +226,8 @@ impl Durability {
 
     /// Records that a write is durable. Returns whether term and vote became durable with it.
     pub(super) fn on_durable(&mut self, number: WriteNumber) -> bool {
+        // After a failed sync, the kernel may have dropped the data, and a later sync can succeed without it
+        // (Rebello et al., "Can Applications Recover from fsync Failures?", 2020).
         if self.failed {
             return false;
         }

@@ -61,12 +61,17 @@ impl Shared {
 
     /// Whether a log with this end is at least as new as this member's (Raft §5.4.1).
     fn is_up_to_date(&self, end: LogId) -> bool {
+        // Terms are compared first. A deposed leader may have the longest log and still lack entries that a
+        // later leader has committed.
         end >= self.log.last()
     }
 
     /// Grants the vote to the first candidate of the term whose log is at least as new as this member's.
     pub(super) fn on_request_vote(&mut self, from: MemberId, end: LogId, out: &mut Vec<ConsensusEffect>) {
+        // With a second vote in one term, two candidates could each reach a quorum and both lead (Raft §5.2).
         let free = self.vote == Some(from) || (self.vote.is_none() && self.leader.is_none());
+        // For each committed entry, every quorum has a voter that stores it. Without this voter's check, a
+        // candidate that lacks the entry could win, and overwrite it (Raft §5.4.1).
         let granted = self.is_up_to_date(end) && free;
         if granted {
             if self.vote.is_none() {
@@ -75,6 +80,8 @@ impl Shared {
             }
             self.rearm();
         }
+        // If the vote left before its sync, a crash could erase it, and this member could vote for another
+        // candidate in the same term (Raft thesis §3.8).
         self.send_after_hard_state(from, RaftMessage::Vote { granted }, out);
     }
 
@@ -87,6 +94,8 @@ impl Shared {
         end: LogId,
         out: &mut Vec<ConsensusEffect>,
     ) {
+        // While the leader is live, a granted pre-vote would help a member with a bad connection to start a
+        // new term, which deposes that leader.
         let granted = asked > self.term && self.is_up_to_date(end) && !self.leader_is_live();
         let term = if granted { asked } else { self.term };
         let message = RaftMessage::PreVoteReply { granted }.into();
@@ -99,6 +108,8 @@ impl Shared {
     }
 
     pub(super) fn may_lead(&self) -> bool {
+        // A member with a failed disk could not store its own vote. A member without a state may not know the
+        // current voters, so it could take a minority for a quorum.
         self.membership.may_lead(self.member(), self.commit)
             && !self.durability.has_failed()
             && !self.has_no_state
@@ -238,6 +249,8 @@ impl Consensus {
 
     /// Counts this member's own vote, which is now durable.
     pub(super) fn on_own_vote_durable(&mut self, out: &mut Vec<ConsensusEffect>) {
+        // If the vote counted earlier, a sole voter could lead a term, forget it in a crash, and lead it
+        // again with different entries.
         self.on_vote(self.shared.member(), true, out);
     }
 
@@ -259,6 +272,7 @@ impl Consensus {
             return self.begin_term(term, None, out);
         }
         let asked = self.shared.campaign_term;
+        // A late pre-vote for another term does not show that its sender would vote in this campaign.
         if let State::PreCandidate(votes) = &mut self.state
             && (!granted || term == asked)
         {
@@ -301,6 +315,8 @@ impl Consensus {
         self.become_follower(None, out);
         self.shared.term = term;
         self.shared.vote = vote;
+        // A member that forgot its term in a restart would accept entries from a leader that it has helped to
+        // depose (Raft thesis §3.8).
         self.shared.record_hard_state();
     }
 
@@ -313,6 +329,8 @@ impl Consensus {
         shared.leader = leader;
         if let State::Leader(mut left) = left {
             left.reject_changes(shared, out);
+            // No quorum has confirmed these reads, and the next leader may already have committed newer
+            // writes.
             left.rounds.reject(shared, out);
             shared.rearm();
         }

@@ -49,6 +49,9 @@ impl Shared {
                 return self.acknowledge(from, self.commit, round);
             }
         }
+        // An equal index and term prove that both logs are equal up to there (Log Matching, Raft §5.3). With
+        // only the index, new entries could follow a deposed leader's entry, and members would apply
+        // different commands.
         if !self.has_entry(previous) {
             return self.reject_append(from, previous, round, out);
         }
@@ -60,6 +63,8 @@ impl Shared {
         // An empty append that raises the commit index is only an announcement and needs no answer. Any other
         // empty append asks which entries this log has.
         let is_announcement = is_empty && commit.min(matched) > self.commit;
+        // Entries after `matched` were not compared with the leader's log. They may be a deposed leader's, so
+        // the leader's commit index does not cover them (Raft, figure 2).
         self.commit_through(commit.min(matched));
         if !is_announcement {
             self.acknowledge(from, matched, round);
@@ -136,6 +141,8 @@ impl Shared {
     pub(super) fn send_acknowledgement(&mut self, out: &mut Vec<ConsensusEffect>) {
         let Some(Acknowledgement { to, matched, round }) = self.acknowledgement.take() else { return };
         let envelope = self.envelope(to, RaftMessage::Appended { matched, round });
+        // The leader counts this copy towards a quorum. If a power cut could still take it, a write that a
+        // client knows as done could be left on a minority, and be lost in the next election.
         if let Some(envelope) = self.durability.after_entries(matched, envelope) {
             out.push(ConsensusEffect::Send(envelope));
         }

@@ -81,6 +81,8 @@ impl Leader {
             doublings: 0,
         };
         shared.begin_cluster_time();
+        // Entries of earlier terms are committed only together with one of this term (Raft §5.4.2). Without
+        // this entry, they and all reads would wait for the next write of a client (Raft §8).
         shared.append_own(Payload::Empty);
         leader
     }
@@ -116,6 +118,8 @@ impl Leader {
                 self.peers.get(&id).map_or(Monotonic::default(), |peer| peer.heard)
             }
         };
+        // A leader that cannot hear its followers may still reach them. Its heartbeats would then prevent an
+        // election for ever, although it can commit nothing (Raft thesis §6.2).
         let since = quorum::reached(shared.configuration(), heard);
         now.since(since) <= shared.settings.election_timeout
     }
@@ -126,6 +130,8 @@ impl Leader {
         let progress = self.peers.get_mut(&from)?;
         progress.heard = now;
         progress.is_closed = false;
+        // A reply confirms only the round that it names. A delayed reply to an earlier round may have left
+        // before its sender voted for another leader.
         progress.round = progress.round.max(round.min(newest));
         Some(progress)
     }
@@ -177,6 +183,8 @@ impl Leader {
     pub(super) fn send_timeout_now(&mut self, shared: &Shared, out: &mut Vec<ConsensusEffect>) {
         let Some(transfer) = &mut self.transfer else { return };
         let target = transfer.target;
+        // Voters reject a candidate whose log is behind theirs. A campaign that began too early could depose
+        // this leader and then fail.
         if !transfer.asked
             && self.peers.get(&target).is_some_and(|peer| peer.matched == shared.log.last().index)
         {

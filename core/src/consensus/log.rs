@@ -32,6 +32,9 @@ impl Shared {
         self.durability.record(&record);
         let Record::Entry(entry) = record else { unreachable!("made above") };
         if let Payload::Configuration { configuration, .. } = &entry.payload {
+            // A configuration applies before it is committed (Raft thesis §4.1). Followers learn of a commit
+            // late, so they could otherwise be two changes behind, and form a quorum that does not overlap
+            // the leader's.
             self.membership.append(entry.id.index, configuration.clone());
         }
         self.cluster_clock.on_entry(&entry);
@@ -42,10 +45,13 @@ impl Shared {
     pub(super) fn truncate(&mut self, from: LogIndex) {
         assert!(from > self.commit, "truncation at {from}, but entries up to {} are committed", self.commit);
         self.log.truncate(from);
+        // An overruled change never happened. If its configuration stayed, this member would count other
+        // quorums than the rest of the cluster (Raft thesis §4.1).
         if self.membership.changed_at() >= from {
             self.membership.truncate(from);
         }
         self.durability.record(&Record::Truncate { from });
+        // An acknowledgement from before the truncation must not promise the removed entries.
         if let Some(acknowledgement) = &mut self.acknowledgement {
             acknowledgement.matched = acknowledgement.matched.min(from.previous());
         }
@@ -117,6 +123,8 @@ impl Shared {
     /// only other members need are released too, as far as they exceed the limit `kept_bytes`.
     pub(super) fn release_log(&mut self) {
         let limits = self.settings.limits;
+        // Applied is not enough: a crash takes the state store back to its last sync, and only the log can
+        // bring it forward again.
         let synced = self.state_synced;
         let unneeded = self.before_retained(synced);
         let kept_bytes =
@@ -124,6 +132,7 @@ impl Shared {
         let kept_bytes = kept_bytes.min(self.short_log_bytes.unwrap_or(u64::MAX));
         let surplus = self.durability.planner().surplus(unneeded, kept_bytes);
         let through = unneeded.min(self.before_retained(self.replicated).max(surplus));
+        // A corrupt segment goes even if other members need it, because this member could not start with it.
         let damaged = self.log_check.damaged().min(synced);
         let through = through.max(damaged);
         #[cfg(any(debug_assertions, feature = "test-hooks"))]
@@ -154,6 +163,7 @@ impl Shared {
     }
 
     pub(super) fn evict(&mut self) {
+        // An evicted entry is read from the WAL, which serves only durable entries.
         self.log.evict(self.applied.min(self.durability.durable()), self.settings.limits.tail_bytes);
     }
 }

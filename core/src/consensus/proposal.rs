@@ -124,6 +124,7 @@ impl Proposals {
     /// Prevents the repetition of commands that an installed snapshot may contain. `term` is that of its last
     /// entry.
     pub(super) fn on_snapshot(&mut self, term: Term) {
+        // This member never sees the entries in the snapshot, so a repeated command could be applied twice.
         self.sent.values_mut().filter(|sent| sent.term <= term).for_each(|sent| sent.repeatable = None);
     }
 
@@ -216,12 +217,15 @@ pub(super) struct DedupWindow {
 impl DedupWindow {
     /// Adds a request. Returns false if it was known.
     fn insert(&mut self, request: RequestId, size_max: usize) -> bool {
+        // The requests of earlier incarnations are forgotten, so this one may be in the log already.
         if request.incarnation < self.incarnation {
             return false;
         }
         if request.incarnation > self.incarnation {
             *self = Self { incarnation: request.incarnation, ..Self::default() };
         }
+        // The same holds below the window. Dropping a new request costs its client a timeout, but appending a
+        // copy would apply a write twice.
         if request.sequence < self.oldest || !self.seen.insert(request.sequence) {
             return false;
         }
@@ -245,6 +249,7 @@ pub(super) struct Deferred {
 impl Leader {
     /// Appends deferred and held proposals, unless a leadership transfer is in progress.
     pub(super) fn append_held(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) {
+        // With new entries, the target of the transfer might never catch up (Raft thesis §3.10).
         if self.transfer.is_some() {
             return;
         }
@@ -388,6 +393,8 @@ impl Shared {
             return;
         }
         self.proposals.committed_term = term;
+        // A new term alone would prove nothing: the new leader may have the attempt in its log and commit it,
+        // and a repeated command would then be applied twice.
         let is_lost = |(_, sent): &(&RequestId, &Sent)| sent.term < term;
         let lost: Vec<RequestId> =
             self.proposals.sent.iter().filter(is_lost).map(|(request, _)| *request).collect();
@@ -422,6 +429,8 @@ impl Shared {
                 break;
             }
             let (request, sent) = oldest.remove_entry();
+            // The entry may still be committed. An error that means "not done" would let the client repeat a
+            // write that takes effect.
             let error = sent.late_error(self.leader.map(|_| self.term));
             out.push(self.proposals.reject(request, sent.waiter, error));
         }

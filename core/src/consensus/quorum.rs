@@ -19,6 +19,7 @@ pub(super) enum VoteResult {
 
 /// The smallest majority of this many voters.
 pub(super) fn majority(voters: usize) -> usize {
+    // More than half, so that any two majorities share a voter. Two halves could each elect a leader.
     voters / 2 + 1
 }
 
@@ -29,6 +30,8 @@ pub(crate) fn reached<T: Ord + Default>(configuration: &Configuration, value: im
     if configuration.outgoing.is_empty() {
         incoming
     } else {
+        // Some members may still use only the old voters, and others only the new ones. A majority of all
+        // voters together need not overlap a majority of either.
         incoming.min(majority_reached(&configuration.outgoing, &value))
     }
 }

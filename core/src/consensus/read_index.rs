@@ -62,6 +62,8 @@ impl Rounds {
 
     /// Takes the reads that the leader itself received.
     pub(super) fn take(&mut self, reads: &mut Reads) {
+        // The open round has noted its index already, so it may lack a write that finished before these reads
+        // arrived.
         self.waiting.extend(reads.unsent.drain(..).map(|(_, read)| read));
     }
 
@@ -86,6 +88,8 @@ impl Leader {
     /// not know what is committed (Raft §8), so the reads keep waiting. Returns whether heartbeats must leave
     /// for the new round.
     pub(super) fn begin_round(&mut self, shared: &Shared, out: &mut Vec<ConsensusEffect>) -> bool {
+        // Until then, the commit index may be behind writes that the previous leader has acknowledged, and a
+        // read at that index would miss them.
         let commits_own_term = shared.commit >= self.term_start;
         if self.rounds.waiting.is_empty() || self.rounds.open.is_some() || !commits_own_term {
             return false;
@@ -103,6 +107,8 @@ impl Leader {
         let newest = self.rounds.newest;
         let member = shared.member();
         let heard = |id| if id == member { newest } else { self.peers.get(&id).map_or(0, |peer| peer.round) };
+        // A leader that is cut off does not know that it is deposed. Without the answer of a quorum, it would
+        // serve reads that miss the writes of its successor (Raft §8).
         if self.rounds.open.is_none() || quorum::reached(shared.configuration(), heard) < newest {
             return;
         }

@@ -64,7 +64,12 @@ impl Leader {
 
     /// Once the previous change is complete, appends the next one or the end of a joint configuration.
     pub(super) fn reconfigure(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) {
+        // Quorums are sure to overlap only between a configuration and the next one. With two changes in
+        // progress, two leaders could be elected in one term (Raft thesis §4.1).
         let is_settled = |shared: &Shared| shared.applied >= shared.membership.changed_at();
+        // Another member may hold a different change of an earlier leader. Until an entry of this term is
+        // committed, that member can win with a quorum that does not overlap the new one, and overwrite
+        // committed entries (Ongaro, "bug in single-server membership changes", raft-dev, 2015).
         let has_committed = shared.commit >= self.term_start;
         if !is_settled(shared) || !has_committed {
             return;
@@ -72,6 +77,8 @@ impl Leader {
         shared.led.promoted += u64::from(core::mem::take(&mut self.promotes));
         if shared.configuration().is_joint() {
             let next = shared.configuration().without_outgoing();
+            // The old voters alone may have committed the joint configuration, see `before_addition`. If they
+            // left now, committed entries could be on only a minority of the remaining voters.
             if self.matched_by(&next, shared) >= shared.membership.changed_at() {
                 self.configure(None, next, shared);
             }
@@ -139,6 +146,8 @@ impl Leader {
             return Err(ChangeError::TooManyLearners);
         }
         if let MembershipChange::Promote(learner) | MembershipChange::Graduate(learner) = change {
+            // A voter that is far behind enlarges the quorum but acknowledges no new entry, so commits could
+            // stall until it has caught up (Raft thesis §4.2.1).
             let matched = self.peers.get(learner).map_or(0, |peer| peer.matched.0);
             if u128::from(matched) * 10 < u128::from(shared.log.last().index.0) * u128::from(READY_TENTHS) {
                 return Err(ChangeError::LearnerNotReady);
@@ -247,6 +256,7 @@ impl Leader {
 
     /// Whether this leader's removal as a voter is committed.
     pub(super) fn has_left(shared: &Shared) -> bool {
+        // Before the commit, this leader may be the only member that has the change (Raft thesis §4.2.2).
         !shared.configuration().is_voter(shared.member()) && shared.commit >= shared.membership.changed_at()
     }
 
@@ -258,6 +268,8 @@ impl Leader {
         }
         let configuration = shared.configuration();
         self.peers.retain(|member, peer| {
+            // A removed member that never learns of its removal times out and keeps campaigning (Raft thesis
+            // §4.2.3).
             let knows = peer.matched >= changed_at && peer.commit_sent >= changed_at;
             let is_silent = shared.now.since(peer.heard) >= shared.settings.election_timeout;
             let stays = configuration.contains(*member) || !(knows || is_silent);

@@ -93,6 +93,8 @@ impl Leader {
             return false;
         };
         let has_window = progress.has_window(limits.inflight_appends, limits.inflight_bytes);
+        // Entries leave before they are durable here, so a write waits for one sync instead of two in a row.
+        // This is safe because `matched_by` counts only the durable part of this log (Raft thesis §10.2.1).
         let has_entries = has_window && progress.next <= shared.log.last().index;
         // An append without entries announces a commit, or shows where the logs agree.
         let is_useful = if progress.is_probing() {
@@ -187,6 +189,8 @@ impl Leader {
         if let Some((before, at)) = shared.membership.before_addition() {
             reached = reached.max(self.matched_by(before, shared).min(at));
         }
+        // An entry of an earlier term is not safe even on a quorum: a member whose last entry has a later
+        // term can still be elected, and overwrite it (Raft, figure 8).
         if reached > shared.commit && shared.log.term(reached) == Some(shared.term) {
             shared.commit_through(reached);
         }
@@ -195,6 +199,8 @@ impl Leader {
     /// The greatest index that a quorum of this configuration has durably.
     pub(super) fn matched_by(&self, configuration: &Configuration, shared: &Shared) -> LogIndex {
         let member = shared.member();
+        // With the end of the log in memory, a power cut at the leader could leave a committed entry on fewer
+        // disks than a quorum.
         let own = shared.durability.durable();
         let matched = |id| {
             if id == member { own } else { self.peers.get(&id).map_or(LogIndex(0), |peer| peer.matched) }
@@ -212,6 +218,8 @@ impl Leader {
         out: &mut Vec<ConsensusEffect>,
     ) {
         let Some(progress) = self.heard_from(from, round, shared.now) else { return };
+        // A late rejection describes a log that has changed since. It would make the leader send entries
+        // again that have arrived, or are on their way.
         let stale = match progress.state {
             ProgressState::Probe { .. } => {
                 previous.index != progress.next.previous() && Some(previous.index) != progress.asked
@@ -248,6 +256,8 @@ impl Leader {
         let replicated = self.unneeded_through(shared);
         shared.replicated = shared.replicated.max(replicated);
         for (peer, progress) in &self.peers {
+            // A heartbeat compares no logs. Beyond `matched`, the follower may have a deposed leader's
+            // entries, and would apply them.
             let commit = shared.commit.min(progress.matched);
             shared.send(*peer, RaftMessage::Heartbeat { commit, round, replicated }, out);
         }

@@ -55,6 +55,8 @@ impl Consensus {
                 RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. } | RaftMessage::TimeoutNow
             )
         );
+        // A removed member gets no heartbeats, so it campaigns. Its rising terms could depose one leader
+        // after another (Raft thesis §4.2.3).
         !leads && self.shared.history.removed.contains(&from)
     }
 
@@ -84,6 +86,8 @@ impl Consensus {
     /// Whether this member's log may be too old to contain the sender's configuration.
     fn is_behind(&self, message: &Message) -> bool {
         match message {
+            // This member learns of a new member only through the log. If it rejected an unknown leader, it
+            // could never catch up (Raft thesis §4.1).
             Message::Raft(RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. }) => true,
             Message::Snapshot(
                 SnapshotMessage::Offer(_) | SnapshotMessage::Chunk { .. } | SnapshotMessage::Gone { .. },
@@ -112,6 +116,8 @@ impl Consensus {
     /// request must repeat it.
     pub(super) fn on_stale(&mut self, from: MemberId, message: Message, out: &mut Vec<ConsensusEffect>) {
         let reply: Message = match message {
+            // Only the term of this reply matters. A member whose term is ahead ignores the leader, so
+            // without a reply it might never receive entries again.
             Message::Raft(RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. }) => {
                 RaftMessage::HeartbeatReply { round: 0 }.into()
             }

@@ -175,6 +175,7 @@ impl Shared {
             && configuration.voters.len() == 1
             && configuration.is_voter(self.settings.member);
         let earliest = self.now + timeout + self.campaign_delay();
+        // With equal timeouts, the followers would campaign together and split the vote again and again.
         self.election_at = if alone { self.now } else { earliest + self.draw_below(timeout / 2) };
     }
 
@@ -187,6 +188,8 @@ impl Shared {
     /// because they may still be committed.
     pub(super) fn forget_leader(&mut self, out: &mut Vec<ConsensusEffect>) {
         self.leader = None;
+        // The acknowledgement gets its term only when it is sent. In a later term, it would claim a match
+        // with a log that this member has not compared.
         self.acknowledgement = None;
         self.reject_sent_reads(out);
     }

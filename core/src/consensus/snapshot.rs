@@ -130,15 +130,20 @@ impl Shared {
         if holds {
             self.commit_through(last.index);
         }
+        // The log stays: this member may have acknowledged entries after `last`, and a quorum may depend on
+        // these copies (Raft, figure 13).
         if holds && replaces && last.index >= self.applied {
             self.cluster_clock.on_logged(time);
             return self.adopt(last, configuration, state, out);
         }
+        // Installing could take the state back, and void committed entries after `last`.
         if last.index <= self.commit {
             return out.push(ConsensusEffect::State(ToStateHalf::NotInstalled));
         }
         // The log has no entry `last`. Everything from there on was overruled and promises nothing any more.
         let write = self.durability.install(last, state, self.commit);
+        // The last term and the members must come from the snapshot (Raft §7). With the term of an overruled
+        // entry, no append would fit this log. With the old members, this member would count wrong quorums.
         self.log = Log::new(last, Vec::new());
         self.membership = Membership::new(last.index, configuration);
         self.cluster_clock.on_logged(time);
