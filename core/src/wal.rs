@@ -150,6 +150,8 @@ impl Recovered {
     ) {
         let member = self.identity.member;
         let kept = KeptLog { cluster: self.identity.cluster, end: self.planner.end() };
+        // With the old id, a member that was left behind could connect with a higher term and different
+        // entries at the same indices.
         self.identity.cluster = self.identity.successor(self.incarnation);
         self.planner.append(&Record::Identity(self.identity.clone()));
         self.planner.append(&Record::Lineage(lineage.id));
@@ -160,6 +162,8 @@ impl Recovered {
         // This entry is first, so that a repeated recovery never takes a new entry for one of the old cluster.
         self.push_command(&Command::Lineage(LineageStep::Recover(lineage, kept)));
         self.push_command(&Command::AnnounceLevel(LevelAnnouncement { member, newest: level }));
+        // Clients may have seen revisions that only the lost members had. Without the bump, new writes reuse
+        // these revisions, and a client that resumes its watch misses them.
         if bump_revision > 0 {
             self.push_command(&Command::BumpRevision(BumpRevision { revisions: bump_revision }));
         }

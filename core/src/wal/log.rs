@@ -133,6 +133,8 @@ impl SegmentedLog {
             return;
         }
         self.end = from.previous();
+        // A term whose first entry is removed must go, too. Otherwise the end of the log would claim a term
+        // that none of its entries has, and pass for newer than it is.
         while self.terms.len() > 1 && self.terms[self.terms.len() - 1].index >= from {
             self.terms.pop_back();
         }

@@ -266,6 +266,7 @@ impl Planner {
             return None;
         }
         self.damaged = self.damaged.max(Some(segment));
+        // Only whole segments are removed, and never the current one.
         if self.tag.segment == segment {
             self.begin_segment(0);
         }
@@ -285,6 +286,8 @@ impl Planner {
 
     /// Records the position of the last sync if no record has it yet. To be called at the pace of heartbeats.
     pub fn idle(&mut self) {
+        // A write cannot state its own sync. Without a later record, damage in the last write would pass for
+        // a torn tail, and recovery would drop acknowledged entries.
         let lacks_mark = self.recorded < self.significant && self.significant <= self.durable;
         // Only a write removes files.
         let frees_space = self.saves_space
@@ -337,6 +340,8 @@ impl Planner {
         assert!(number <= self.sealed, "write {number} is durable, but only {} were sealed", self.sealed);
         while let Some((_, end)) = self.in_flight.pop_front_if(|(write, _)| *write <= number) {
             self.durable = end;
+            // The mark moves only now. If a record stated a sync that is still pending, a torn write would
+            // count as corruption, and the member would refuse to start after a power cut.
             self.synced_through = self.synced_through.max(end);
         }
     }
@@ -495,6 +500,7 @@ impl Planner {
             self.log.segments.back_mut().expect("the segment that ends").written = end.offset;
         }
         self.tag = SegmentTag { segment: self.tag.segment.next(), seed: self.seeds.next_u64() };
+        // The only record of the current term and vote may be in a segment that will be removed.
         let header = Record::SegmentHeader(SegmentHeader {
             identity: self.identity.clone(),
             incarnation: self.state.incarnation,
@@ -518,6 +524,9 @@ impl Planner {
             _ => {
                 let length =
                     self.settings.usual_bytes(self.tag.segment).max(needed.next_multiple_of(4 << 10));
+                // The sync of a file does not cover its name. Without a sync of the directory, a power cut
+                // could take the whole segment (Pillai et al., "All File Systems Are Not Created Equal",
+                // 2014).
                 self.ops.push(WalOp::Create { segment: self.tag.segment, length });
                 self.ops.push(WalOp::SyncDirectory);
                 length

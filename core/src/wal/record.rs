@@ -258,6 +258,8 @@ pub(super) fn read(
         return Ok(ReadRecord::Short);
     }
     let Some(header) = read_header(bytes) else { return Ok(ReadRecord::Nothing) };
+    // A reused file still has intact records of its earlier use. They must not pass for the continuation of
+    // this log.
     if header.tag.segment != segment || seed.is_some_and(|seed| seed != header.tag.seed) {
         return Ok(ReadRecord::Nothing);
     }
@@ -267,6 +269,8 @@ pub(super) fn read(
     let length = header.length as usize;
     let taken = HEADER + padded(length);
     let Some(body) = bytes.get(HEADER..taken) else { return Ok(ReadRecord::Short) };
+    // The sectors of a write arrive in any order, so an intact header proves nothing about its body. A torn
+    // body may even decode, as a different command.
     if crc32c_append(halves(header.tag.seed).1, body) != header.body_checksum {
         return Ok(ReadRecord::Nothing);
     }

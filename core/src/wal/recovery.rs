@@ -125,6 +125,8 @@ impl Recovery {
                 return self.add_spare(segment, bytes.len() as u64, &bytes);
             }
             Preamble::Own { tag, file_bytes, is_whole } => {
+                // A cut also removes the records whose sync marks would reveal it. The member would start
+                // without entries that it has acknowledged.
                 check_length(segment, bytes.len() as u64, file_bytes.into())?;
                 if !is_whole {
                     let front = preamble(tag, file_bytes);
@@ -179,6 +181,7 @@ impl Recovery {
 
     fn check_order(&mut self, segment: SegmentId) -> Result<(), WalDamage> {
         match self.fed.replace(segment) {
+            // The missing file may have had a vote or acknowledged entries.
             Some(previous) if segment != previous.next() => {
                 Err(WalDamage::Missing { segment: previous.next() })
             }
@@ -192,6 +195,9 @@ impl Recovery {
     /// [`WalDamage::Corrupt`] if durable data is missing, [`WalDamage::Empty`] if nothing ever became
     /// durable.
     pub fn finish(mut self) -> Result<Recovered, WalDamage> {
+        // Only an end at or after the sync mark is a torn write, which promised nothing. Truncating at an
+        // earlier one would silently drop votes and acknowledged entries (Alagappan et al., "Protocol-Aware
+        // Recovery for Consensus-Based Storage", 2018).
         let torn = self.scan_ends();
         self.check_ends()?;
         let never_started = self.state.incarnation.0 == 0;
@@ -207,6 +213,8 @@ impl Recovery {
             );
             return Err(corrupt(self.content, what));
         }
+        // Intact records of a torn write may lie after the end. If writing continued in that segment, a later
+        // recovery could read them as part of the log.
         let (resume, torn_tail) = if sound && !torn && self.ends.len() == 1 {
             (Resume::Behind(tag), None)
         } else {
@@ -234,6 +242,7 @@ impl Recovery {
             identity,
             incarnation: state.incarnation.next(),
             term: state.term,
+            // Without its vote, the member could vote a second time in this term (Raft thesis §3.8).
             vote: state.vote,
             commit: state.commit.min(end.index),
             state: state.state,
@@ -250,6 +259,9 @@ impl Recovery {
     /// Operations that repair preambles, and that rewrite the data which may exist only in the page cache.
     fn rewrites(&self) -> Vec<WalOp> {
         let fronts = self.mended.iter().map(|(segment, front)| (*segment, 0, front.clone()));
+        // A sync alone is not enough. If an earlier sync has failed, the kernel skips these pages, and the
+        // next power cut leaves a hole before acknowledged entries (Rebello et al., "Can Applications Recover
+        // from fsync Failures?", 2020).
         let tails = self.ends.iter().map(|end| {
             let LogPosition { segment, offset: to } = end.position;
             let from =
@@ -316,6 +328,7 @@ impl Recovery {
                 self.identity = Some(identity);
             }
             Some(known) if *known != identity => {
+                // The votes and entries in another member's segment are not this member's promises.
                 let (theirs, ours) = (&identity, known);
                 let what = format!(
                     "the segment belongs to member {} of cluster {}, but earlier segments belong to member \
@@ -409,6 +422,8 @@ impl Recovery {
 
     /// Searches after the unnamed ends for headers. Returns whether there was any.
     fn scan_ends(&mut self) -> bool {
+        // If damage hits a record, the marks that prove its sync lie after it. Without this search, the
+        // damage would pass for a torn tail.
         let marks = self.ends.iter().filter_map(|end| scan(&end.bytes, end.tag?, end.position.offset));
         let newest = marks.max();
         self.synced_through = self.synced_through.max(newest.unwrap_or_default());
