@@ -30,6 +30,8 @@ impl<R: StateReader> Applier<R> {
     }
 
     pub(super) fn expire_lease(&mut self, expire: LeaseExpire, at: LogId) -> Result<Reply, Stop> {
+        // The log may have a revocation and a new grant of the same id before this entry. The expiry of the
+        // old lease must not end the new one.
         let found = self.store.leases.get(expire.lease).filter(|lease| lease.granted == expire.granted);
         let Some(lease) = found.filter(|_| is_from_current_leader(expire.term, at)) else {
             return Ok(Reply::LeaseClockApplied);
@@ -78,5 +80,6 @@ impl<R: StateReader> Applier<R> {
 /// Whether a command of the lease clock is valid at this position in the log: only in the term of the leader
 /// that proposed it.
 fn is_from_current_leader(term: Term, at: LogId) -> bool {
+    // A deposed leader has not seen the keepalives that its successor answered, so its expiry may be early.
     term == at.term
 }

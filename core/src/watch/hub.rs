@@ -164,12 +164,15 @@ impl<H: History> WatchHub<H> {
     }
 
     fn on_published(&mut self, view: Arc<H>, out: &mut Outlet<'_>) {
+        // With an older view, the revisions in responses would go back, and a client that resumes from one
+        // would get events twice.
         if view.revision() < self.view.revision() || view.compact_revision() < self.view.compact_revision() {
             return;
         }
         let has_new_rules = view.auth().differs(self.view.auth());
         self.view = view;
         self.stalled_until = self.now;
+        // A check at creation alone would let a user read new values after the permission is revoked.
         if has_new_rules {
             self.cancel_forbidden(out);
         }
@@ -226,6 +229,8 @@ impl<H: History> WatchHub<H> {
         let next_revision =
             if request.start_revision == Revision(0) { revision.next() } else { request.start_revision };
         let compact_revision = self.view.compact_revision();
+        // Starting at the oldest event that is left would hide a gap from the client (etcd's guarantee
+        // "reliable"). The events of the compact revision itself are still there.
         if next_revision < compact_revision {
             return stream.emit(id, compacted(watch, compact_revision), out);
         }
@@ -255,6 +260,8 @@ impl<H: History> WatchHub<H> {
         let revision = self.view.revision();
         let is_current = self.is_synced_current();
         let Some(stream) = self.streams.get_mut(&id) else { return };
+        // The client resumes all watches of the stream after this revision. A watch that is behind would lose
+        // the events in between (etcd's guarantee "bookmarkable").
         let is_synced = stream.watches.values().all(|watcher| has_all(watcher, is_current, revision));
         if !stream.watches.is_empty() && is_synced && !stream.is_full(&self.limits, out.undrained) {
             stream.emit(id, WatchResponse { revision, watch: NO_WATCH, ..WatchResponse::default() }, out);
@@ -265,6 +272,8 @@ impl<H: History> WatchHub<H> {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.drain(bytes, out);
         if !stream.is_full(&self.limits, out.undrained) {
+            // A victim continues exactly at the first revision that it was not sent. One earlier would repeat
+            // events, and one later would lose them (etcd's guarantees "unique" and "reliable").
             for (watch, next_revision) in core::mem::take(&mut stream.victims) {
                 self.assign_group((id, watch), next_revision);
             }
@@ -492,6 +501,8 @@ impl<H: History> WatchHub<H> {
             } else {
                 event.id.sub == 0
             };
+            // A later compaction may have removed rows that this view needs. Sending the rest would skip
+            // events without an error.
             if !follows || event.id.main > reached(last.main).next() {
                 return None;
             }
@@ -520,6 +531,8 @@ impl<H: History> WatchHub<H> {
             if stream.is_full(&self.limits, out.undrained) {
                 stream.add_victim(member.1, next_revision);
             } else {
+                // The client must learn of the gap, so that it reads the current state again. Continuing
+                // after the compaction would leave it with stale keys.
                 stream.watches.remove(&member.1);
                 self.watches -= 1;
                 self.long_key_bytes -= interest.keys.long_bytes();
@@ -576,6 +589,8 @@ impl<H: History> WatchHub<H> {
             // Chunks by index of the first event. Watches share them unless they start within the slice.
             let mut shared: BTreeMap<usize, Vec<EventChunk>> = BTreeMap::new();
             for (member, next_revision) in set.members.iter() {
+                // A watch may start in the future, or come from a group that was further ahead. It must not
+                // get the events before its own next revision.
                 let first = set.places.partition_point(|&place| events[place].id.main < next_revision);
                 if first == set.places.len() {
                     continue;
@@ -751,6 +766,8 @@ impl<H: History> WatchHub<H> {
 
 /// Whether a watch has received everything up to the newest revision and has reached its start revision.
 fn has_all(watcher: &Watcher, is_synced_current: bool, revision: Revision) -> bool {
+    // A client resumes after the revision of the last notification. One from before the start revision would
+    // bring it events that it did not ask for (etcd's issue 20221).
     watcher.sync_state == SyncState::Synced && is_synced_current && watcher.start_revision <= revision
 }
 

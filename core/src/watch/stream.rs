@@ -154,6 +154,8 @@ impl Stream {
         let fragment = self.watches[&watch].fragment;
         let count = chunks.len();
         for (number, chunk) in chunks.iter_mut().enumerate() {
+            // Without this limit, one client that stops reading would fill the member's memory. The watch
+            // reads the rest from history later, so it loses nothing unless that is compacted first.
             if self.is_full(limits, out.undrained) {
                 return Some(chunk.first);
             }

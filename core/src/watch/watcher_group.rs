@@ -346,6 +346,8 @@ pub(super) fn chunks(events: Vec<(Revision, WatchEvent)>, limits: ChunkLimits) -
     let (mut chunks, mut rest) = (Vec::new(), events.into_iter());
     while let [(first, _), ..] = *rest.as_slice() {
         let (mut count, mut bytes, mut last) = (0, 0, first);
+        // A client resumes after the revision of its last event. If its connection broke inside a revision,
+        // it would lose the rest of that transaction (etcd's guarantee "atomic").
         let revisions = rest.as_slice().chunk_by(|a, b| a.0 == b.0);
         for revision in revisions.take(limits.revisions) {
             bytes += revision.iter().map(|(_, event)| event.bytes()).sum::<usize>();

@@ -115,6 +115,8 @@ impl Attachments {
         let Some((start, zone)) = self.zones.containing(key) else { return };
         let (start, zone) = (start.clone(), zone.clone());
         if let Some(moved) = self.zones.split_if_full(index, &start, zone) {
+            // A lease that still listed the old zone would not find the moved keys, and they would outlive
+            // it.
             renumber(&mut self.chunks, index, &moved);
             self.merge_zones(index);
         }

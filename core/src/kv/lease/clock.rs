@@ -136,6 +136,8 @@ impl LeaseClock {
     /// Notes that the state is applied up to an entry.
     pub fn on_applied(&mut self, index: LogIndex) {
         if let Some(tenure) = &mut self.tenure {
+            // Before that, earlier entries may still grant a lease or clear its checkpoint. A lease that was
+            // loaded with the old checkpoint would expire early.
             tenure.is_ready |= index >= tenure.first;
         }
     }
@@ -255,6 +257,8 @@ impl LeaseClock {
             let remaining_s = timing.deadline.since(now).as_secs().cast_signed().min(lease.ttl_s - 1);
             return replies.push((caller, Some(LeaseTime { ttl_s: lease.ttl_s, remaining_s })));
         }
+        // The reply promises the full TTL. A pending expiry would end the lease in spite of it. A checkpoint,
+        // pending or applied, would give the lease only its old remaining time at the next leader.
         let whole = Some(LeaseTime { ttl_s: lease.ttl_s, remaining_s: lease.ttl_s });
         if timing.pending.is_none() && lease.remaining_s.is_none() {
             tenure.resume(id, Timing::begun(now, lease.ttl_s, lease, &self.limits));
@@ -325,6 +329,9 @@ fn checkpoint_at(now: Monotonic, lease: &Lease, limits: &LeaseLimits) -> Monoton
 impl Tenure {
     /// Starts timing a lease that an earlier leader granted. Its time counts from this leader's election.
     fn load(&mut self, id: LeaseId, lease: &Lease, limits: &LeaseLimits) -> Timing {
+        // The previous leader may have renewed the lease just before the election, so no earlier start is
+        // safe. Without the checkpoint, a long lease would never expire if leaders change more often than its
+        // TTL.
         let timing = Timing::begun(self.since, lease.remaining_s.unwrap_or(lease.ttl_s), lease, limits);
         self.resume(id, timing);
         timing

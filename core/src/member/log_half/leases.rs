@@ -107,6 +107,8 @@ impl LogHalf {
         let status = self.consensus.status();
         match status.leader {
             Some(leader) if leader == self.member => {
+                // A deposed leader that answered on its own would promise time that the new leader does not
+                // know of. The client would then rely on a lease, or a lock, that has expired.
                 let sequence = self.take_sequence();
                 self.leases.asked.insert(sequence, (status.term, calls));
                 let read = ReadId { member: self.member, incarnation: self.incarnation, sequence };
@@ -129,6 +131,7 @@ impl LogHalf {
     /// them.
     fn append_due(&mut self, now: Now) {
         self.leases.clock.load();
+        // A wall clock that jumps forward would expire leases early.
         let time = now.monotonic;
         if self.leases.clock.deadline() > time || self.leases.blocked_until > now.monotonic {
             return;
@@ -236,6 +239,8 @@ impl LogHalf {
         } else if index <= self.applied {
             self.call_clock(now, calls);
         } else {
+            // The clock knows only applied entries. It could renew a lease whose revocation is committed, or
+            // deny one whose grant is.
             out.push(LogEffect::State(ToStateHalf::ReportApplied { index }));
             self.leases.confirmed.push_back((index, calls));
         }
@@ -271,6 +276,8 @@ impl LogHalf {
 
     /// Starts the clock of a new leader and stops that of a deposed one.
     pub(super) fn on_role_for_leases(&mut self, now: Now, leads: Option<Term>) {
+        // Keepalives now go to another leader, so this clock would find every lease expired (etcd issue
+        // 15247).
         let mut callers = self.leases.clock.end();
         let asked = core::mem::take(&mut self.leases.asked).into_values().flat_map(|(_, calls)| calls);
         let confirmed = core::mem::take(&mut self.leases.confirmed).into_iter().flat_map(|(_, calls)| calls);
