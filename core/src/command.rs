@@ -9,36 +9,41 @@ use crate::cluster::feature_level::LevelAnnouncement;
 use crate::cluster::lineage::LineageStep;
 use crate::command::limit::Limit;
 use crate::kv::auth::{AuthChange, AuthError};
-use crate::kv::mvcc::{EncodedKeyValue, Unread};
 use crate::types::entry::ChangeError;
-use crate::types::{KeyRange, LeaseId, LogId, MemberId, Revision};
+use crate::types::{LeaseId, LogId, MemberId, Revision};
 use crate::v2;
-use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
+use alloc::{string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
 /// A change that goes through the log. It must be deterministic, so everything random or local is decided
 /// before it is proposed.
-/// Variants without a description are the requests of etcd's API.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum Command {
+    /// Sets one key, in a new revision.
     Put(Put),
+    /// Deletes keys in one revision. The revision stays if the range has no key.
     DeleteRange(DeleteRange),
+    /// A conditional group of operations, applied atomically.
     Txn(Txn),
+    /// Gives up the history before a revision.
     Compact(Compact),
+    /// Raises or disarms an alarm.
     Alarm(AlarmChange),
     /// A member publishes its name and client URLs.
     Publish(MemberAttributes),
     /// A change to the v2 tree, with the cluster's time.
     V2(v2::Request),
+    /// A client creates a lease.
     LeaseGrant(LeaseGrant),
+    /// A client ends a lease before its time.
     LeaseRevoke(LeaseRevoke),
     /// Proposed by the leader's lease clock.
     LeaseExpire(LeaseExpire),
     /// Proposed by the leader's lease clock.
     LeaseCheckpoint(LeaseCheckpoint),
+    /// Changes the users or roles of the v3 API, or turns authentication on or off.
     Auth(AuthChange),
     /// A change to the v2 tree, or to its users and roles, with the caller whose permissions it needs.
     V2Guarded(v2::Guarded),
@@ -57,14 +62,21 @@ pub enum Command {
 /// A step of a cluster that has started from files, see [`crate::machine::ImportCheck`]. It has no effect once
 /// the members have compared their content.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum ImportStep {
     /// The result of a v2 request in etcd's log.
     V2Nodes(v2::NodeChanges),
     /// Sets the key for tokens, and makes each member hash its content. Only the first one counts.
-    Begin { token_key: Bytes },
+    Begin {
+        /// A random secret, which is equal on all members because it is in the log.
+        token_key: Bytes,
+    },
     /// A member publishes the hash of its content.
-    Report { member: MemberId, hash: u128 },
+    Report {
+        /// The author of the report.
+        member: MemberId,
+        /// Equal on all members that have imported the same data.
+        hash: u128,
+    },
 }
 
 /// Leaves out keys and values.
@@ -76,149 +88,6 @@ impl fmt::Debug for ImportStep {
             Self::Report { member, hash } => write!(f, "member {member} has the content {hash:032x}"),
         }
     }
-}
-
-/// etcd's `PutRequest`.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct Put {
-    pub key: Bytes,
-    pub value: Bytes,
-    pub lease: LeaseId,
-    pub prev_kv: bool,
-    pub ignore_value: bool,
-    pub ignore_lease: bool,
-}
-
-/// etcd's `DeleteRangeRequest`.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct DeleteRange {
-    pub range: KeyRange,
-    pub prev_kv: bool,
-}
-
-/// etcd's `RangeRequest.SortOrder`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub enum SortOrder {
-    #[default]
-    None,
-    Ascend,
-    Descend,
-}
-
-/// etcd's `RangeRequest.SortTarget`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub enum SortTarget {
-    #[default]
-    Key,
-    Version,
-    Create,
-    Mod,
-    Value,
-}
-
-/// A range request. As in protobuf, zero means that a number is not set.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct Range {
-    pub range: KeyRange,
-    /// Maximum number of keys to return. 0 or less is unlimited.
-    pub limit: i64,
-    /// The revision to read at. 0 or less means the newest one, except that a txn that writes rejects
-    /// negative revisions as compacted.
-    pub revision: Revision,
-    pub sort_order: SortOrder,
-    pub sort_target: SortTarget,
-    pub serializable: bool,
-    pub keys_only: bool,
-    pub count_only: bool,
-    pub min_mod_revision: Revision,
-    pub max_mod_revision: Revision,
-    pub min_create_revision: Revision,
-    pub max_create_revision: Revision,
-}
-
-impl Range {
-    /// Whether the keys are returned ordered by key. A sort target without a sort order changes nothing.
-    #[must_use]
-    pub const fn is_in_key_order(&self) -> bool {
-        matches!(
-            (self.sort_order, self.sort_target),
-            (SortOrder::None, _) | (SortOrder::Ascend, SortTarget::Key)
-        )
-    }
-
-    /// Whether the request filters keys by revision.
-    #[must_use]
-    pub fn is_filtered(&self) -> bool {
-        [self.min_mod_revision, self.max_mod_revision, self.min_create_revision, self.max_create_revision]
-            .iter()
-            .any(|bound| bound.0 != 0)
-    }
-}
-
-/// etcd's `Compare.CompareResult`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub enum CompareResult {
-    Equal,
-    Greater,
-    Less,
-    NotEqual,
-}
-
-/// The property of a stored key to compare, and the value to compare it with.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub enum CompareTarget {
-    Version(i64),
-    Create(Revision),
-    Mod(Revision),
-    Value(Bytes),
-    Lease(LeaseId),
-}
-
-/// Requires `stored <result> target` for the key, or for every key of the range.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct Compare {
-    pub range: KeyRange,
-    pub result: CompareResult,
-    pub target: CompareTarget,
-}
-
-/// etcd's `RequestOp`: one step of a txn.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub enum Op {
-    Range(Range),
-    Put(Put),
-    DeleteRange(DeleteRange),
-    Txn(Txn),
-}
-
-/// Runs the ops in `success` if all compares hold on the state before the txn, otherwise those in `failure`.
-/// They run in order, as one revision.
-///
-/// Stored as a flat list, see [`flat_txn`]: decoding a txn needs no stack space, however deeply it is nested.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct Txn {
-    pub compare: Vec<Compare>,
-    pub success: Vec<Op>,
-    pub failure: Vec<Op>,
-}
-
-/// etcd's `CompactionRequest`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Compact {
-    /// The oldest revision that stays readable.
-    pub revision: Revision,
-    /// Reply only after the replying member has freed the space.
-    pub physical: bool,
 }
 
 /// Raises the revision without changes, and compacts everything up to the new one. Clients may have seen
@@ -265,54 +134,40 @@ impl AlarmKind {
     }
 }
 
-/// etcd's `AlarmMember`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct Alarm {
-    pub member: MemberId,
-    pub kind: AlarmKind,
-}
-
 /// Raising an active alarm returns it again. Disarming an inactive one returns nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct AlarmChange {
+    /// The kind, and the member that it is raised for.
     pub alarm: Alarm,
+    /// `true` raises the alarm, and `false` disarms it.
     pub active: bool,
 }
 
 /// The name and client URLs that a member publishes after its start.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct MemberAttributes {
+    /// The member that has started.
     pub member: MemberId,
+    /// Its `--name`.
     pub name: String,
+    /// Its `--advertise-client-urls`.
     pub client_urls: Vec<String>,
 }
 
 /// A member confirms that its log durably holds all committed entries through `last`. A process under its id
 /// whose log ends earlier runs on an old copy of the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct ConfirmedLog {
+    /// The owner of the log.
     pub member: MemberId,
+    /// Durable on that member's disk, and committed.
     pub last: LogId,
-}
-
-/// A member as `MemberList` shows it. Name and client URLs are empty until it has started once.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct Member {
-    pub id: MemberId,
-    pub name: String,
-    pub peer_urls: Vec<String>,
-    pub client_urls: Vec<String>,
-    pub is_learner: bool,
 }
 
 mod apply_error;
 mod duplicate_keys;
 mod encoding;
+mod etcd_api;
 mod flat_txn;
 mod lease;
 mod prepare;
@@ -322,6 +177,10 @@ pub(crate) mod walk;
 pub use apply_error::ApplyError;
 pub use encoding::{Header, decode_command, decode_with_header, encode_command, encode_for};
 pub(crate) use encoding::{ValueForm, decode_stored, stamp, time_of};
+pub use etcd_api::{
+    Alarm, Compact, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Member, Op,
+    OpReply, Put, PutReply, Range, RangeReply, SortOrder, SortTarget, Txn, TxnReply,
+};
 pub use flat_txn::TXN_DEPTH_MAX;
 pub use lease::{Checkpointed, LEASE_TTL_MAX_S, LeaseCheckpoint, LeaseExpire, LeaseGrant, LeaseRevoke};
 pub(crate) use prepare::raft_request_bytes;
@@ -338,16 +197,23 @@ pub const COMMAND_KEYS_MAX: u64 = 1_000_000;
 
 /// The reply to a [`Command`], from the member that received the request, after it applied the command.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum Reply {
+    /// For [`Command::Put`].
     Put(PutReply),
+    /// For [`Command::DeleteRange`].
     DeleteRange(DeleteRangeReply),
+    /// For [`Command::Txn`].
     Txn(TxnReply),
+    /// For [`Command::Compact`].
     Compact {
+        /// The store's revision after the command.
         revision: Revision,
     },
+    /// For [`Command::Alarm`].
     Alarm {
+        /// The store's revision after the command.
         revision: Revision,
+        /// The alarm that was raised or disarmed, if any.
         alarms: Vec<Alarm>,
     },
     /// The reply to a member's announcement about itself, and to an [`ImportStep`].
@@ -356,18 +222,25 @@ pub enum Reply {
     V2(Result<Option<Arc<v2::Event>>, v2::Error>),
     /// The result of a change to v2 users or roles.
     V2Auth(Result<v2::Changed, v2::AuthError>),
+    /// For [`Command::LeaseGrant`].
     LeaseGranted {
+        /// The store's revision after the command.
         revision: Revision,
+        /// The id that the client or its member has chosen.
         lease: LeaseId,
+        /// The granted time to live, in seconds.
         ttl_s: i64,
     },
+    /// For [`Command::LeaseRevoke`].
     LeaseRevoked {
+        /// The store's revision after the command.
         revision: Revision,
     },
     /// The reply to a command of the lease clock. No client waits for it.
     LeaseClockApplied,
     /// Users or roles have changed, or authentication was enabled or disabled.
     AuthChanged {
+        /// The store's revision after the command.
         revision: Revision,
     },
     /// The members after a membership change, sorted by id.
@@ -422,57 +295,6 @@ impl fmt::Display for Reply {
     }
 }
 
-/// In all replies, `revision` is the store's revision after the operation (`header.revision` in etcd's API).
-/// `unread` stands for the key-values if they are too large for the reply.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct PutReply {
-    pub revision: Revision,
-    pub prev_kv: Option<EncodedKeyValue>,
-    pub unread: Option<Box<Unread>>,
-}
-
-/// etcd's `DeleteRangeResponse`. [`PutReply`] explains `revision` and `unread`.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct DeleteRangeReply {
-    pub revision: Revision,
-    pub deleted: i64,
-    pub prev_kvs: Vec<EncodedKeyValue>,
-    pub unread: Option<Box<Unread>>,
-}
-
-/// etcd's `RangeResponse`. [`PutReply`] explains `revision` and `unread`.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct RangeReply {
-    pub revision: Revision,
-    pub kvs: Vec<EncodedKeyValue>,
-    pub unread: Option<Box<Unread>>,
-    pub more: bool,
-    /// All keys of the interval at that revision, regardless of limit and filters.
-    pub count: i64,
-}
-
-/// etcd's `TxnResponse`. A nested txn has the revision 0.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct TxnReply {
-    pub revision: Revision,
-    pub succeeded: bool,
-    pub responses: Vec<OpReply>,
-}
-
-/// etcd's `ResponseOp`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub enum OpReply {
-    Range(RangeReply),
-    Put(PutReply),
-    DeleteRange(DeleteRangeReply),
-    Txn(TxnReply),
-}
-
 impl TryFrom<Reply> for OpReply {
     type Error = Reply;
 
@@ -487,69 +309,66 @@ impl TryFrom<Reply> for OpReply {
     }
 }
 
-impl OpReply {
-    /// The store's revision after the op.
-    #[must_use]
-    pub const fn revision(&self) -> Revision {
-        match self {
-            Self::Range(reply) => reply.revision,
-            Self::Put(reply) => reply.revision,
-            Self::DeleteRange(reply) => reply.revision,
-            Self::Txn(reply) => reply.revision,
-        }
-    }
-
-    /// # Panics
-    /// For a range, which is not a command.
-    #[must_use]
-    pub fn into_reply(self) -> Reply {
-        match self {
-            Self::Put(reply) => Reply::Put(reply),
-            Self::DeleteRange(reply) => Reply::DeleteRange(reply),
-            Self::Txn(reply) => Reply::Txn(reply),
-            Self::Range(_) => unreachable!("a range is not a command"),
-        }
-    }
-}
-
 /// Why a request failed. One table in `web` maps each variant to its gRPC code and text.
 ///
 /// An error means that the request had no effect, with one exception: [`RequestError::OutcomeUnknown`].
 #[derive(Clone, PartialEq, Eq, Debug, derive_more::From)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum RequestError {
     // Errors in the request itself.
+    /// The request has no key.
     EmptyKey,
+    /// A put with `ignore_value` or `ignore_lease` names a key that does not exist.
     KeyNotFound,
+    /// A put has both a value and `ignore_value`.
     ValueProvided,
+    /// A put has both a lease and `ignore_lease`.
     LeaseProvided,
+    /// A txn exceeds `--max-txn-ops`.
     TooManyOps,
     /// A txn would visit more keys than [`COMMAND_KEYS_MAX`] allows.
     TooManyKeys,
+    /// A txn may put a key twice, or both put and delete it.
     DuplicateKey,
+    /// The sort order or sort target of a range is unknown.
     InvalidSortOption,
+    /// A compaction has already passed the requested revision.
     Compacted,
+    /// The store has not reached the requested revision.
     FutureRevision,
+    /// The lease was never granted, or has ended.
     LeaseNotFound,
+    /// A grant names the id of a lease that has not ended.
     LeaseExists,
+    /// The time to live exceeds [`LEASE_TTL_MAX_S`].
     LeaseTtlTooLarge,
+    /// The request exceeds `--max-request-bytes`.
     RequestTooLarge,
     /// A part of the request, or its effect, is too large.
     TooLarge(&'static SizeLimit),
+    /// The id belongs to no current member.
     MemberNotFound,
+    /// The id of a new member is in use.
     MemberExists,
+    /// Another member has one of the peer URLs.
     PeerUrlExists,
     /// Only learners can be promoted.
     NotLearner,
     /// The learner has less than nine tenths of the leader's log.
     LearnerNotReady,
+    /// The change would exceed `--max-learners`.
     TooManyLearners,
+    /// The target of a leadership transfer is not a voter.
     BadLeaderTransferee,
     // The cluster cannot serve the request now.
+    /// The request would add data beyond the quota, or while the alarm NOSPACE is raised.
     NoSpace,
+    /// The alarm CORRUPT is raised.
     Corrupt,
+    /// This member knows no leader that could serve the request.
     NoLeader,
+    /// Only the leader serves this request.
     NotLeader,
+    /// The leader lost its role before it served the request.
     LeaderChanged,
     /// This limit is reached. The client can send the request again later.
     TooManyRequests(Limit),
@@ -557,14 +376,15 @@ pub enum RequestError {
     NotEnoughStarted,
     /// After the change, the members that respond would not be a quorum.
     Unhealthy,
+    /// This member is shutting down.
     Stopped,
     /// There was no reply in time, and the request was certainly not proposed.
     #[non_exhaustive]
     TimedOut,
-    /// The request may be applied, now or later, or never: it is late, its reply was lost, or the leader that
-    /// had it is gone (`leader_failed`).
+    /// The request may be applied, now or later, or never: it is late, or its reply was lost.
     #[non_exhaustive]
     OutcomeUnknown {
+        /// Whether the leader that had the request is gone.
         leader_failed: bool,
     },
     /// This member could not read its own state store and is about to stop.

@@ -50,12 +50,14 @@ use compactor::{Compactor, Horizon};
 use earlier::Earlier;
 use write_behind::{Reached, WriteBehind};
 
-/// The limits of a machine, and the member and incarnation whose requests get a reply.
+/// The settings of a machine.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct MachineSettings {
+    /// Only requests of this member get a reply.
     pub member: MemberId,
+    /// Requests of earlier incarnations get no reply, because their clients are gone.
     pub incarnation: Incarnation,
+    /// Bounds on its memory and its work.
     pub limits: MachineLimits,
 }
 

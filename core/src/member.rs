@@ -76,7 +76,6 @@ pub const INPUTS_PER_FLUSH: usize = 1_024;
 
 /// Settings of a member, beside those of its consensus actor.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "each part is documented at its type")]
 pub struct MemberSettings {
     /// Size of the state store above which commands that grow it are rejected. `None`: only the disk
     /// limits the size.
@@ -87,13 +86,21 @@ pub struct MemberSettings {
     pub request_timeout: Duration,
     /// How long a leader whose disk failed may take to transfer leadership before its process ends.
     pub disk_failure_grace: Duration,
+    /// The history that auto-compaction keeps.
     pub retention: Retention,
+    /// Bounds on the requests that wait in this member.
     pub limits: MemberLimits,
+    /// When the state store is synced.
     pub sync: SyncLimits,
+    /// How long work for other threads gathers.
     pub batch: BatchLimits,
+    /// The share of time for background work.
     pub pace: PaceLimits,
+    /// Checkpoints and bounds of the lease clock.
     pub leases: LeaseLimits,
+    /// Sizes and timeouts of snapshot transfers.
     pub snapshot: SnapshotLimits,
+    /// How the members compare their states.
     pub agreement: AgreementLimits,
 }
 

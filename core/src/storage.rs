@@ -14,22 +14,44 @@ use serde::{Deserialize, Serialize};
 /// An operation on the WAL's directory. Core plans these operations; the host or the simulated disk carries
 /// them out in order. After an error the host reports it and carries out nothing more.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum WalOp {
     /// Create a segment file of `length` zero bytes. It gets its name once the zeros are on stable storage. A
     /// file left by an interrupted start is replaced.
-    Create { segment: SegmentId, length: u64 },
+    Create {
+        /// Names the file, see [`crate::wal::segment_file_name`].
+        segment: SegmentId,
+        /// In bytes. The file never grows afterwards.
+        length: u64,
+    },
     /// Rename an old segment, with its content, to a new id. The segment id and the checksum seed distinguish
     /// its old records from new ones.
-    Recycle { from: SegmentId, to: SegmentId },
+    Recycle {
+        /// A segment whose entries are all released.
+        from: SegmentId,
+        /// The id after the newest file in the directory.
+        to: SegmentId,
+    },
     /// Write within the file's length.
-    WriteAt { segment: SegmentId, offset: u64, bytes: Bytes },
+    WriteAt {
+        /// Names the file, see [`crate::wal::segment_file_name`].
+        segment: SegmentId,
+        /// In bytes from the start of the file.
+        offset: u64,
+        /// Not durable before the next `Sync` of this segment.
+        bytes: Bytes,
+    },
     /// Return once everything written to the segment is on stable storage (`fdatasync`).
-    Sync { segment: SegmentId },
+    Sync {
+        /// Names the file, see [`crate::wal::segment_file_name`].
+        segment: SegmentId,
+    },
     /// Return once all earlier creations, renames and removals are on stable storage.
     SyncDirectory,
     /// Delete a segment file.
-    Remove { segment: SegmentId },
+    Remove {
+        /// Names the file, see [`crate::wal::segment_file_name`].
+        segment: SegmentId,
+    },
 }
 
 /// A table of the state store. Keys are order-preserving bytes. Append-only: the discriminants are on disk.
@@ -52,20 +74,32 @@ pub(crate) enum Direction {
 
 /// The position of a row. Snapshots are ordered by table, then by key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct Position {
+    /// Compared first.
     pub table: Table,
+    /// The key of the row in that table.
     pub key: Bytes,
 }
 
 /// A change of one row.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum RowOp {
     /// Inserts or replaces the row with this key.
-    Put { table: Table, key: Bytes, value: Bytes },
+    Put {
+        /// The table that has the row.
+        table: Table,
+        /// Unique within the table.
+        key: Bytes,
+        /// The whole new content of the row.
+        value: Bytes,
+    },
     /// Removes the row with this key, if there is one.
-    Delete { table: Table, key: Bytes },
+    Delete {
+        /// The table that has the row.
+        table: Table,
+        /// Unique within the table.
+        key: Bytes,
+    },
 }
 
 /// Rows that are stored together or not at all.

@@ -74,19 +74,20 @@ pub struct LogId {
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize, Display,
 )]
 #[display("{main}.{sub}")]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct RevisionId {
+    /// The revision of the store, which all changes of one command share.
     pub main: Revision,
+    /// The position of the change within that revision, from 0.
     pub sub: u32,
 }
 
 /// A key or a range of keys (etcd API, KV: key ranges).
-/// `end` empty: the single key. `end` = `"\0"`: all keys from `key` on. Otherwise `[key, end)`, which is
-/// empty if `end <= key`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct KeyRange {
+    /// The single key, or the first key of the range.
     pub key: Bytes,
+    /// Empty: the single key. `"\0"`: all keys from `key` on. Otherwise `[key, end)`, which is empty if `end
+    /// <= key`.
     pub end: Bytes,
 }
 
@@ -96,13 +97,15 @@ pub struct KeyRange {
 #[display("t{_0}")]
 pub struct LocalRequestId(pub u64);
 
-/// Identifies a proposal for ever: the member that received it, that member's incarnation, and a number.
+/// Identifies a proposal for ever.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, Display)]
 #[display("{member}:{incarnation}:{sequence}")]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct RequestId {
+    /// The member that received the request.
     pub member: MemberId,
+    /// That member's incarnation at the time.
     pub incarnation: Incarnation,
+    /// Unique within the incarnation.
     pub sequence: u64,
 }
 
@@ -121,13 +124,14 @@ impl RequestId {
 }
 
 /// Identifies one attempt at a linearizable read. Retries get a new id.
-/// The fields are those of a [`RequestId`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, Display)]
 #[display("{member}:{incarnation}:{sequence}")]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct ReadId {
+    /// The member that received the read.
     pub member: MemberId,
+    /// That member's incarnation at the time.
     pub incarnation: Incarnation,
+    /// Unique within the incarnation.
     pub sequence: u64,
 }
 

@@ -27,7 +27,6 @@ use serde::{Deserialize, Serialize};
 
 /// The records of the log. Append-only: variant numbers are on disk.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Record {
     /// First in every segment: the owner of the log, and everything from earlier segments that is still
     /// valid.
@@ -35,20 +34,37 @@ pub enum Record {
     /// The start of an incarnation: this member has opened its data directory for the n-th time.
     Incarnation(Incarnation),
     /// Term and vote (Raft Figure 2, persistent state).
-    HardState { term: Term, vote: Option<MemberId> },
+    HardState {
+        /// The newest term that this member has seen.
+        term: Term,
+        /// `None` if it has not voted in this term.
+        vote: Option<MemberId>,
+    },
     /// Its index follows that of the last valid entry.
     Entry(Entry),
-    /// Voids the entries from `from` on, because a leader overruled them. Their bytes are not overwritten.
-    Truncate { from: LogIndex },
+    /// Voids entries that a leader has overruled. Their bytes are not overwritten.
+    Truncate {
+        /// The first void entry. All later ones are void, too.
+        from: LogIndex,
+    },
     /// Entries through this index are known to be committed. A hint, which may be lost without harm.
     Commit(LogIndex),
     /// A torn tail was cut at open: everything from the named position on is void.
-    TornTail { segment: SegmentId, offset: u64 },
+    TornTail {
+        /// The segment of the interrupted write.
+        segment: SegmentId,
+        /// The end of its last intact record, in bytes.
+        offset: u64,
+    },
     /// Carries only the position of the last sync.
     Idle,
-    /// Voids all earlier entries. A state through `last` came from another member and lies, synced, in
-    /// directory `state`; the log continues after `last`.
-    Install { last: LogId, state: StateNumber },
+    /// Voids all earlier entries, because a state came from another member.
+    Install {
+        /// The last entry that this state has applied. The log continues after it.
+        last: LogId,
+        /// The directory in which the state lies, already synced.
+        state: StateNumber,
+    },
     /// The directory of the state from here on. Written when another state replaces the current one under the
     /// same log, and after each segment header, unless the state is still in its first directory.
     State(StateNumber),
@@ -61,23 +77,27 @@ pub enum Record {
 
 /// The identity of a log and its hard state at the start of a segment.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct SegmentHeader {
+    /// Must be the owner that the earlier segments name.
     pub identity: Identity,
+    /// The newest incarnation before this segment.
     pub incarnation: Incarnation,
+    /// The newest term before this segment.
     pub term: Term,
+    /// `None` if the member has not voted in `term`.
     pub vote: Option<MemberId>,
     /// The last entry before this segment.
     pub end: LogId,
+    /// Entries through this index are known to be committed.
     pub commit: LogIndex,
 }
 
-/// The cluster and the member that own a data directory. Only [`Recovered::leave_others`] changes the
-/// cluster.
+/// The owner of a data directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Identity {
+    /// Only [`Recovered::leave_others`] changes it.
     pub cluster: ClusterId,
+    /// Never changes.
     pub member: MemberId,
 }
 
@@ -204,12 +224,13 @@ impl Identity {
 }
 
 /// The location of entries in a segment, for [`crate::consensus::WalWork::Read`].
-/// Offset and length are in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Location {
+    /// The file that has the entries.
     pub segment: SegmentId,
+    /// In bytes from the start of the file.
     pub offset: u64,
+    /// In bytes.
     pub length: u32,
 }
 
@@ -219,38 +240,60 @@ const REPLACE: &str = "replace this member, because data that it has acknowledge
 
 /// Why a WAL cannot be opened. Each error names the file and the offset, and says what to do.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum WalDamage {
     /// Data that was synced is missing or corrupt.
     #[error("{} is corrupt at offset {offset}: {what}; {REPLACE}", segment_file_name(*segment))]
-    Corrupt { segment: SegmentId, offset: u64, what: String },
+    Corrupt {
+        /// Names the file, see [`segment_file_name`].
+        segment: SegmentId,
+        /// The place of the damage, in bytes from the start of the file.
+        offset: u64,
+        /// A description for the operator.
+        what: String,
+    },
     /// A segment between others is missing.
     #[error(
         "{} is missing between other log segments; restore the file, or {REPLACE}",
         segment_file_name(*segment)
     )]
-    Missing { segment: SegmentId },
-    /// Written by a newer release, from that record on; offset 0 is the preamble.
+    Missing {
+        /// Names the file, see [`segment_file_name`].
+        segment: SegmentId,
+    },
+    /// Written by a newer release.
     #[error(
         "{} has format version {version} at offset {offset}, but this release supports only \
          versions up to {WAL_VERSION}; start the release that wrote the file, or a newer release",
         segment_file_name(*segment)
     )]
-    Newer { segment: SegmentId, offset: u64, version: u8 },
+    Newer {
+        /// Names the file, see [`segment_file_name`].
+        segment: SegmentId,
+        /// The first record with the newer format; 0 is the preamble.
+        offset: u64,
+        /// The format version found there.
+        version: u8,
+    },
     /// The file is not a segment of this log.
     #[error(
         "{} is not a log segment; move the file out of the directory, and restore the segment of \
          that name if there was one",
         segment_file_name(*segment)
     )]
-    Foreign { segment: SegmentId },
+    Foreign {
+        /// Names the file, see [`segment_file_name`].
+        segment: SegmentId,
+    },
     /// The segment is encrypted, and no key was given.
     #[error(
         "{} is encrypted, but the data directory has no key; restore the file member/key that \
          belongs to this log, or {REPLACE}",
         segment_file_name(*segment)
     )]
-    Locked { segment: SegmentId },
+    Locked {
+        /// Names the file, see [`segment_file_name`].
+        segment: SegmentId,
+    },
     /// No write ever became durable, so no other member knows of this one: bootstrap it again.
     #[error("the log has no complete first write, so this member has never run; start it as a new member")]
     Empty,

@@ -118,17 +118,22 @@ impl Default for HubLimits {
 
 /// etcd's `WatchCreateRequest`, with its caller.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct WatchRequest {
+    /// The keys to watch.
     pub range: KeyRange,
     /// 0 starts with the next change.
     pub start_revision: Revision,
+    /// Whether an idle watch gets a notification after each [`HubLimits::progress_interval`].
     pub progress_notify: bool,
+    /// Leaves out the events of puts.
     pub no_put: bool,
+    /// Leaves out the events of deletes.
     pub no_delete: bool,
+    /// Whether each event also has the key's previous version.
     pub prev_kv: bool,
     /// 0 lets the hub pick the next free id, starting at 0.
     pub watch: WatchId,
+    /// Whether responses above [`HubLimits::fragment_bytes`] are split.
     pub fragment: bool,
     /// The user that must be allowed to read the whole range for as long as the watch exists.
     pub caller: Caller,
@@ -239,15 +244,15 @@ pub enum WatchInput<H> {
 
 /// A response to send on a stream. Responses must be sent in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct HubEffect {
+    /// The client's stream, which may have closed meanwhile.
     pub stream: StreamId,
+    /// Counts against the stream's budget until the host passes [`WatchInput::Drained`].
     pub response: WatchResponse,
 }
 
 /// A response to a watcher. The fields are those of etcd's `WatchResponse`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct WatchResponse {
     /// `header.revision` of a response without events. With events: the watch has received everything up to
     /// this revision, once the last fragment has arrived.
@@ -255,9 +260,13 @@ pub struct WatchResponse {
     /// `header.revision` of a response with events. For events read from history, this is the store's
     /// revision when they were sent. Otherwise it is the revision of the last event.
     pub store_revision: Revision,
+    /// -1 for the progress of a whole stream, and for a rejected request.
     pub watch: WatchId,
+    /// Whether this is the reply to a `Create`, even a rejected one.
     pub created: bool,
+    /// Set in the last response of a watch.
     pub canceled: Option<Canceled>,
+    /// Whether further fragments of this response follow.
     pub fragment: bool,
     /// Shared between watches with the same events.
     pub events: Arc<[WatchEvent]>,
@@ -320,10 +329,12 @@ impl WatchLimit {
 
 /// etcd's `mvccpb.Event`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct WatchEvent {
+    /// Whether the key was put or deleted.
     pub kind: EventKind,
+    /// The new version. A delete has only the key and the mod revision.
     pub kv: EncodedKeyValue,
+    /// The previous version, if the watch asked for it and the store still has one.
     pub prev_kv: Option<EncodedKeyValue>,
 }
 

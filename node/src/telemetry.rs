@@ -17,14 +17,17 @@ use std::{io, path::PathBuf};
 
 /// An output for operators cannot be opened.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the error texts describe the variants")]
 pub enum TelemetryError {
+    /// The file of `--audit-log` cannot be opened.
     #[error("cannot open the audit log {0}: {1} (--audit-log)")]
     AuditLog(PathBuf, io::Error),
+    /// No exporter of spans can be built for this address.
     #[error("{1} (--distributed-tracing-address={0})")]
     Exporter(String, opentelemetry_otlp::ExporterBuildError),
+    /// A file of `--log-outputs` cannot be opened.
     #[error("cannot open log output {0}: {1} (--log-outputs)")]
     LogOutput(PathBuf, io::Error),
+    /// The process already has a logger.
     #[error(transparent)]
     Subscriber(tracing_subscriber::util::TryInitError),
 }

@@ -19,15 +19,20 @@ use tonic::{
 
 /// An error of core, or one of the client API itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "`reply` has the text that explains each error")]
 pub enum ApiError {
+    /// An error of core.
     Request(RequestError),
+    /// This member is a learner, and learners do not serve this request.
     NotSupportedForLearner,
+    /// The metadata `client-api-version` is not UTF-8.
     InvalidClientApiVersion,
+    /// The result or target of a compare is not one of etcd's API.
     UnknownCompare,
+    /// The type or action of an alarm request is not one of etcd's API.
     UnknownAlarm,
     /// The action of a downgrade request is unknown.
     UnknownMethod,
+    /// The target of a downgrade is not a version number.
     WrongDowngradeVersion,
     /// The target of a downgrade is not the minor release before the cluster's.
     InvalidDowngradeTarget,
@@ -35,21 +40,29 @@ pub enum ApiError {
     BadMemberUrls,
     /// A peer URL of a member names a Unix socket. etcd accepts such URLs.
     UnixPeerUrl,
+    /// A `RangeStream` asks for another order than that of the keys.
     StreamSorted,
+    /// A `RangeStream` filters by revision.
     StreamFiltered,
+    /// The client has cancelled the request stream of its watches.
     WatchCanceled,
-    /// A response of `bytes` exceeds `limit`, the most that gRPC clients read.
+    /// A response is too large to send.
     ResponseTooLarge {
+        /// The size of the response.
         bytes: u64,
+        /// The most bytes that gRPC clients read.
         limit: u64,
     },
-    /// A received message of `bytes` exceeds `limit`.
+    /// A received message is too large.
     ReceivedTooLarge {
+        /// The size of the message.
         bytes: u64,
+        /// The most bytes that this member accepts.
         limit: usize,
     },
-    /// A compressed message has more than `limit` bytes when decompressed.
+    /// A compressed message is too large when decompressed.
     DecompressedTooLarge {
+        /// The most bytes that this member accepts.
         limit: usize,
     },
     /// Decompressing a message failed.
@@ -89,6 +102,7 @@ pub enum ApiError {
     NotServed(&'static str),
     /// The path names a known service, but an unknown method.
     UnknownMethodOf(String),
+    /// The path names this gRPC service, which does not exist.
     UnknownService(String),
     /// An HTTP/2 request with a content type other than gRPC's.
     NotGrpc(String),
@@ -96,12 +110,15 @@ pub enum ApiError {
     MalformedTimeout(String),
     /// Invalid `grpc-timeout` over the gateway.
     InvalidTimeout(String),
+    /// A health check names a service. Only the empty name is known.
     UnknownHealthService,
     /// A page of another site has made a browser send the request.
     CrossOrigin,
     /// The leader has not handed over for the console; the text says why.
     NotTransferred(String),
+    /// The gateway has no endpoint at this path.
     NotFound,
+    /// The endpoint exists, but not for this HTTP method.
     MethodNotAllowed,
     /// An error of a request that a lock or election has made for the client, see [`Self::relayed`].
     Relayed(RequestError),
@@ -109,9 +126,13 @@ pub enum ApiError {
     SessionExpired,
     /// The key of the election was deleted or replaced.
     NotElected,
+    /// The election has no candidate.
     NoLeaderElected,
+    /// A request to proclaim or resign lacks the leader's key.
     LeaderMissing,
+    /// The client has left before the response.
     ClientDisconnected,
+    /// The client's own timeout has passed.
     DeadlineExceeded,
 }
 

@@ -10,11 +10,17 @@ pub const NO_UNIX_PEERS: &str =
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Url(String);
 
-/// The address that a URL refers to. A host may be empty, and an IPv6 address has no brackets.
+/// The address that a URL refers to.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the parts of a URL")]
 pub enum Address {
-    Tcp { host: String, port: u16 },
+    /// A host and a port.
+    Tcp {
+        /// A name or an IP address. It may be empty, and an IPv6 address has no brackets.
+        host: String,
+        /// The port from the URL.
+        port: u16,
+    },
+    /// The path of a Unix socket.
     Unix(PathBuf),
 }
 

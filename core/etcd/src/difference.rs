@@ -22,13 +22,18 @@ const READ_AHEAD_BYTES: usize = 4 << 20;
 
 /// A part of the content, in the order of comparison.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names are those of etcd's API")]
 pub enum Part {
+    /// The keys with their values and revisions.
     Keys,
+    /// The newest revision of the store.
     Revision,
+    /// The oldest readable revision.
     CompactRevision,
+    /// Users, roles and their permissions.
     Users,
+    /// The raised alarms.
     Alarms,
+    /// The granted leases.
     Leases,
 }
 

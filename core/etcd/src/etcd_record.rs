@@ -36,15 +36,18 @@ pub struct EtcdEntry {
 
 /// The content of a record.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "mirrors the records of etcd")]
 pub enum EtcdRecord {
+    /// The owner of the log, from etcd's metadata record.
     Identity(ClusterId, MemberId),
     /// It replaces an earlier entry with the same index, and all entries after that.
     Entry(EtcdEntry),
-    /// `commit` can be older than acknowledged entries, because etcd does not sync it.
+    /// The persistent state of Raft.
     HardState {
+        /// The newest term that the member has seen.
         term: Term,
+        /// `None` if the member has not voted in this term.
         vote: Option<MemberId>,
+        /// It can be older than acknowledged entries, because etcd does not sync it.
         commit: LogIndex,
     },
     /// The member has taken or received a snapshot that ends with this entry.

@@ -10,12 +10,14 @@ use alloc::{collections::BTreeSet, vec::Vec};
 use quorate_core::storage::protobuf::{Field, bytes_tag, fields, number_tag, put_message, put_varint};
 use quorate_core::types::{LogId, LogIndex, MemberId, Term};
 
-/// etcd's voters, learners and v2 store after the entry `last`.
+/// The content of one of etcd's `*.snap` files.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct EtcdSnapshot {
+    /// The last entry that the snapshot covers.
     pub last: LogId,
+    /// The members with a vote after that entry.
     pub voters: BTreeSet<MemberId>,
+    /// The members without a vote after that entry.
     pub learners: BTreeSet<MemberId>,
     /// As JSON.
     pub v2_store: Vec<u8>,
@@ -85,9 +87,10 @@ fn first(message: &[u8], wanted: u64) -> Option<Field<'_>> {
 
 /// etcd's `ConfChange`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct MemberChange {
+    /// The effect on the list of members.
     pub kind: MemberChangeKind,
+    /// etcd's `NodeID`: the member that is changed.
     pub member: MemberId,
     /// The member as JSON. Empty for a removal.
     pub context: Vec<u8>,
@@ -95,11 +98,12 @@ pub struct MemberChange {
 
 /// etcd's `ConfChangeType`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum MemberChangeKind {
     /// Adds a voter or a learner, or promotes a learner. The context tells which.
     Add,
+    /// Removes a voter or a learner.
     Remove,
+    /// Replaces the peer URLs with those in the context.
     Update,
 }
 

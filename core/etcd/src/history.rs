@@ -29,10 +29,10 @@ pub const UNCONFIRMED_MS_MAX: u64 = 5_000;
 
 /// A record of a file with changes. Append-only: the order of the variants is on disk.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum HistoryRecord {
     /// All changes of one revision.
     Changes {
+        /// The revision that these changes have created.
         revision: Revision,
         /// The time at which the backup received them.
         time: WallMs,
@@ -64,9 +64,10 @@ pub struct Sample {
 
 /// A moment at which the cluster had this revision, and the users, roles and alarms of the newest snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Confirmation {
+    /// The moment, on the clock of the backup.
     pub time: WallMs,
+    /// The newest revision at that moment.
     pub revision: Revision,
 }
 

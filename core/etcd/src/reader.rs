@@ -21,12 +21,13 @@ pub trait FileBytes {
     fn bytes(&self) -> u64;
 }
 
-/// A description of damage, with its offset in the file.
+/// Damage in a file that is being read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("corrupt at offset {offset}: {what}")]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct FileDamage {
+    /// In bytes from the start of the file.
     pub offset: u64,
+    /// A description for the operator.
     pub what: String,
 }
 

@@ -29,19 +29,23 @@ pub const REMOVED: &str = "the member has been permanently removed from the clus
 
 /// The traffic of a connection. Control messages never wait behind bulk messages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its variants")]
 pub enum Channel {
+    /// Small messages, such as heartbeats and votes.
     Control,
+    /// Messages that may be large, see [`crate::consensus::Message::is_bulk`].
     Bulk,
 }
 
-/// The cluster, member, release of Quorate and incarnation that a process claims.
+/// The claims of a process about itself.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct PeerIdentity {
+    /// The cluster that its data directory belongs to.
     pub cluster: ClusterId,
+    /// The member that it wants to act as.
     pub member: MemberId,
+    /// Its version of Quorate.
     pub release: String,
+    /// Grows with each start on the same data directory.
     pub incarnation: Incarnation,
     /// A random number that tells apart two processes that were started from copies of one directory.
     pub process: u64,
@@ -62,7 +66,6 @@ pub struct PeerIdentity {
 
 /// Why a process may not act as a member.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum AdmissionError {
     /// The member was removed from the cluster.
     #[error("{REMOVED}")]
@@ -75,14 +78,31 @@ pub enum AdmissionError {
          --initial-cluster-state=existing",
         peer_urls.join(",")
     )]
-    Founder { member: MemberId, ours: ClusterId, theirs: ClusterId, peer_urls: Vec<String> },
+    Founder {
+        /// The id that the running cluster has for this address.
+        member: MemberId,
+        /// The running cluster.
+        ours: ClusterId,
+        /// The cluster that the flags of the process found.
+        theirs: ClusterId,
+        /// The address of the added member.
+        peer_urls: Vec<String>,
+    },
+    /// The process has the data or the flags of a different cluster.
     #[error(
         "cluster ID mismatch: member {member} belongs to cluster {theirs}, but this member belongs \
          to cluster {ours}; --initial-cluster-token and --initial-cluster must be equal on all \
          members. In a restored cluster, restore all members from the same snapshot, and replace a \
          member that has lost its data"
     )]
-    OtherCluster { member: MemberId, ours: ClusterId, theirs: ClusterId },
+    OtherCluster {
+        /// The id that the process claims.
+        member: MemberId,
+        /// The cluster of the member that checks.
+        ours: ClusterId,
+        /// The cluster of the process.
+        theirs: ClusterId,
+    },
     /// The flags of both clusters are equal, but their data is not.
     #[error(
         "lineage mismatch: members {0} and {1} have the same cluster ID, but the data of different clusters. One of \
@@ -116,8 +136,10 @@ pub enum AdmissionError {
     /// A later process of the member is connected and answers. That one is the clone, so this one need not stop.
     #[error("another process is already connected as member {0}; stop one of them")]
     Displaced(MemberId),
+    /// The member that checks has no room to track one more peer.
     #[error("too many members: {MEMBERS_SEEN_MAX} are already connected")]
     TooManyMembers,
+    /// This peer has reached its limit of open connections.
     #[error("too many connections of member {0}: {MEMBER_CONNECTIONS_MAX} are already open")]
     TooManyConnections(MemberId),
 }

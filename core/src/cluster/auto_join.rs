@@ -34,11 +34,14 @@ pub const REPLACEMENTS_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// The request to become a member, with the new id and the flags of the applicant.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Application {
+    /// The random id that the applicant has stored.
     pub member: MemberId,
+    /// Its `--name`.
     pub name: String,
+    /// The addresses at which other members reach it.
     pub peer_urls: Vec<String>,
+    /// Its `--initial-cluster-token`, which must be that of the cluster.
     pub token: String,
     /// The cluster that the flags would found.
     pub planned: ClusterId,

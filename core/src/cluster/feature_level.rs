@@ -44,9 +44,10 @@ impl fmt::Display for FeatureLevel {
 
 /// A member announces the newest level that its release supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct LevelAnnouncement {
+    /// The author of the announcement.
     pub member: MemberId,
+    /// Replaces the member's earlier announcement, which may be higher after a downgrade.
     pub newest: FeatureLevel,
 }
 

@@ -51,14 +51,20 @@ pub struct Place {
 
 /// Why a process cannot join.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum JoinError {
     /// The flags name no other member.
     Alone,
     /// For each member, its last answer or why it did not answer.
     Unanswered(BTreeMap<String, String>),
     /// The flags do not describe the running cluster.
-    Differs { running: ClusterMembers, flags: usize, difference: Difference },
+    Differs {
+        /// The answer of the running cluster.
+        running: ClusterMembers,
+        /// The number of members in `--initial-cluster`.
+        flags: usize,
+        /// The first mismatch that was found.
+        difference: Difference,
+    },
     /// The member has run before, and this process has none of its data.
     Wiped(MemberId),
 }

@@ -104,17 +104,22 @@ pub enum Start {
     Reject(StartError),
 }
 
-/// Why a member must not start.
-/// [`Self::explain`] has the text of each variant.
+/// Why a member must not start. [`Self::explain`] has the text for the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum StartError {
+    /// Reading the WAL failed, although its data may be intact.
     LogUnreadable,
+    /// Reading the state store failed, although its data may be intact.
     StateUnreadable,
+    /// Recovery has rejected the WAL, see [`crate::wal::WalDamage`].
     LogDamaged,
+    /// The state store has data, but there is no WAL.
     LogMissing,
+    /// The state store has data, but the WAL has no complete first write.
     LogUnfinished,
+    /// The state store has applied entries that the WAL lacks.
     LogTooShort,
+    /// The WAL cannot rebuild the lost state, and no other member is known that could send one.
     StateLost,
 }
 
@@ -144,9 +149,10 @@ pub fn decide(log: LogFound, state: StateFound, has_others: bool) -> Start {
 
 /// A directory and the problem found there.
 #[derive(Clone, Copy, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Place<'a> {
+    /// The path, as the operator sees it.
     pub directory: &'a str,
+    /// A phrase that [`StartError::explain`] inserts into its text.
     pub found: &'a str,
 }
 

@@ -21,10 +21,12 @@ use core::{cmp::Reverse, fmt};
 
 /// The ids and the data of a stopped member.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Survivor {
+    /// The cluster that its log belongs to.
     pub cluster: ClusterId,
+    /// `None` if the member has not learned it.
     pub lineage: Option<LineageId>,
+    /// The owner of its log.
     pub member: MemberId,
     /// The last entry in its log.
     pub log_end: LogId,
@@ -75,7 +77,6 @@ pub struct Choice {
 
 /// Why a survivor must not continue alone, unless the operator accepts it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum Objection {
     /// These members are a majority, and they run or can be started. The cluster continues without any loss.
     #[error(
@@ -89,10 +90,20 @@ pub enum Objection {
         "member {member} runs in cluster {cluster}: it has continued alone already. Add this member \
          to that cluster instead, with an empty data directory"
     )]
-    Continued { member: MemberId, cluster: ClusterId },
+    Continued {
+        /// The member that has continued.
+        member: MemberId,
+        /// The new cluster that it reports.
+        cluster: ClusterId,
+    },
     /// Another survivor has newer writes.
     #[error("member {better} has newer writes: its log ends at entry {} of term {}", end.index, end.term)]
-    Older { better: MemberId, end: LogId },
+    Older {
+        /// The survivor that should continue instead.
+        better: MemberId,
+        /// The last entry in the log of `better`.
+        end: LogId,
+    },
     /// Another survivor has newer writes. It has lost its state, but can receive one.
     #[error(
         "member {0} has newer writes, but has lost its state store. Start all surviving members \
@@ -100,16 +111,18 @@ pub enum Objection {
          them again"
     )]
     Repairable(MemberId),
+    /// See [`Survivor::is_damaged`].
     #[error("the data of this member is damaged")]
     Damaged,
+    /// No commit has waited for a learner, so it may lack acknowledged writes.
     #[error("this member is a learner, and never had a vote in the cluster")]
     Learner,
 }
 
 /// Why there is nothing to choose.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum ChoiceError {
+    /// The list of survivors is empty.
     #[error("no data directory of a stopped member was given, so no member can continue")]
     Nobody,
     /// The data belongs to different clusters.

@@ -6,21 +6,32 @@ use crate::kv::auth::AuthError;
 /// Errors that apply may return. Each follows from state and command alone, so it is equal on every member. A
 /// failed read from disk is not an error of this kind, because it is local: the other members may have
 /// applied the command successfully.
-/// Each variant becomes the [`RequestError`] of the same name, if there is one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::From)]
-#[expect(missing_docs, reason = "the description of the type explains its variants")]
 pub enum ApplyError {
+    /// Becomes [`RequestError::EmptyKey`].
     EmptyKey,
+    /// Becomes [`RequestError::KeyNotFound`].
     KeyNotFound,
+    /// Becomes [`RequestError::TooManyKeys`].
     TooManyKeys,
+    /// The values that a txn keeps with `ignore_value` exceed their limit. Becomes
+    /// [`RequestError::TooLarge`].
     KeepsTooMuch,
+    /// Becomes [`RequestError::Compacted`].
     Compacted,
+    /// Becomes [`RequestError::FutureRevision`].
     FutureRevision,
+    /// Becomes [`RequestError::LeaseNotFound`].
     LeaseNotFound,
+    /// Becomes [`RequestError::LeaseExists`].
     LeaseExists,
+    /// Becomes [`RequestError::MemberNotFound`].
     MemberNotFound,
+    /// Becomes [`RequestError::NoSpace`].
     NoSpace,
+    /// Becomes [`RequestError::Corrupt`].
     Corrupt,
+    /// Becomes [`RequestError::Auth`].
     #[from]
     Auth(AuthError),
 }

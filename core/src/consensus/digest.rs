@@ -5,23 +5,33 @@ use serde::{Deserialize, Serialize};
 
 /// Sent to every other member, and repeated, so a lost message does no harm.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum DigestMessage {
     /// The digest of the sender's state.
-    Is { of: DigestOf, digest: u128 },
+    Is {
+        /// The part of the state that was hashed.
+        of: DigestOf,
+        /// Comparable only with digests of the same subject.
+        digest: u128,
+    },
     /// A request to take the digest of the keys at this revision, as the sender does.
-    Take { revision: Revision },
+    Take {
+        /// The last revision that the digest covers.
+        revision: Revision,
+    },
 }
 
 /// The subject of a digest. If two members' digests of one subject differ, at least one state is wrong.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum DigestOf {
     /// Everything applied through that entry, and the rows written: the divergence chain.
     Log(LogIndex),
-    /// The keys as they are read back: those readable at the compact revision, and every change after it
-    /// through `revision`.
-    Keys { revision: Revision, compacted: Revision },
+    /// The keys as they are read back.
+    Keys {
+        /// The digest covers every change after `compacted` through this revision.
+        revision: Revision,
+        /// The digest covers the keys that are readable at this compact revision.
+        compacted: Revision,
+    },
 }
 
 impl DigestOf {

@@ -41,12 +41,14 @@ pub enum Room {
 
 /// The reason why a leader gives up the lead, although a quorum answers its heartbeats.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
-#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum Trouble {
+    /// Its room is [`Room::Low`] or less.
     #[display("it is short of disk space or memory")]
     LowDisk,
+    /// A committed entry has waited too long for the state half.
     #[display("it does not apply committed entries")]
     ApplyStalls,
+    /// No quorum stores its new entries, as with a wrong MTU.
     #[display("its heartbeats reach the other members, but its entries do not")]
     CommitStalls,
 }
@@ -69,16 +71,20 @@ pub struct DiskShortage {
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, derive_more::Display,
 )]
-#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum ShortageKind {
+    /// Only a warning: the member works as usual.
     #[display("will soon reach its reserve")]
     NearReserve,
+    /// A snapshot might not fit next to the current state.
     #[display("may lack room for a snapshot, which it needs after a long downtime")]
     NoRoomForRepair,
+    /// The member gives up the lead to one with room.
     #[display("has reached its reserve, and will stay behind if more data arrives")]
     BelowReserve,
+    /// The member accepts no more entries.
     #[display("stays behind and serves no clients")]
     StaysBehind,
+    /// The member has declined the snapshot that it needs to catch up.
     #[display("needs a snapshot that does not fit, and serves no clients")]
     SnapshotTooLarge,
 }

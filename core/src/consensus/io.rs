@@ -34,7 +34,6 @@ pub struct Reconfiguration {
 
 /// Inputs of [`super::Consensus::step`].
 #[derive(Clone, PartialEq, Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ConsensusInput {
     /// [`super::Consensus::deadline`] may have passed. Waking too early is harmless.
     Wake,
@@ -51,7 +50,14 @@ pub enum ConsensusInput {
     /// All operations of this write and of earlier ones are on stable storage.
     Durable(WriteNumber),
     /// The result of a `Read` from the WAL.
-    LogRead { segment: SegmentId, offset: u64, bytes: Bytes },
+    LogRead {
+        /// As in the [`WalWork::Read`].
+        segment: SegmentId,
+        /// As in the [`WalWork::Read`].
+        offset: u64,
+        /// The raw records, not yet verified.
+        bytes: Bytes,
+    },
     /// The members that have started and those that were removed, according to the state machine. Comes
     /// before the `Applied` that covers it.
     Members(MemberHistory),
@@ -65,15 +71,22 @@ pub enum ConsensusInput {
     /// A snapshot was received completely and is synced next to this member's state. The result is `Install`
     /// or `NotInstalled`.
     Install(Installable),
-    /// This member's state has diverged: ask the leader for a state to which a log from `first` on can be
-    /// applied.
-    AskForState { first: LogIndex },
+    /// This member's state has diverged: ask the leader for its state.
+    AskForState {
+        /// A log from this entry on must be applicable to that state.
+        first: LogIndex,
+    },
     /// A WAL operation failed. Nothing more will become durable in this incarnation.
     DiskFailed,
     /// Transfer leadership to that member.
     Transfer(MemberId),
     /// Send a message about leases to another member.
-    Lease { to: MemberId, message: LeaseMessage },
+    Lease {
+        /// The leader for a request, or the caller's member for a reply.
+        to: MemberId,
+        /// Sent in the current term.
+        message: LeaseMessage,
+    },
 }
 
 /// The client, or this member itself, that waits for the outcome of a request, and the deadline.
@@ -89,7 +102,6 @@ pub struct Waiter {
 
 /// Effects of the consensus actor, to be carried out in order.
 #[derive(Clone, PartialEq, Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ConsensusEffect {
     /// Once a `Write` is durable, report `Durable`. Further writes may be handed over before that.
     Wal(WalWork),
@@ -104,62 +116,139 @@ pub enum ConsensusEffect {
     /// The request will not be answered by the state half. The waiter is `Some` if a client still waits.
     Reject(RequestId, Option<Waiter>, RequestError),
     /// The term, the role or the known leader has changed.
-    RoleChanged { term: Term, role: Role, leader: Option<MemberId> },
+    RoleChanged {
+        /// The current term, which may not be durable yet.
+        term: Term,
+        /// This member's role in that term.
+        role: Role,
+        /// `None` while no leader is known.
+        leader: Option<MemberId>,
+    },
     /// This leader transfers its leadership to a member with a higher priority.
-    Yielding { to: MemberId },
+    Yielding {
+        /// The target of the transfer.
+        to: MemberId,
+    },
     /// This leader transfers its leadership or steps down, because it cannot do its work.
     GivingUp(Trouble),
     /// A message about leases from another member in the current term.
-    Lease { from: MemberId, message: LeaseMessage },
-    /// A segment of this member's log is corrupt. It is removed once the state is synced through that entry.
-    LogDamaged { segment: SegmentId, through: LogIndex },
+    Lease {
+        /// The sender.
+        from: MemberId,
+        /// Calls in it are the sender's own.
+        message: LeaseMessage,
+    },
+    /// A segment of this member's log is corrupt.
+    LogDamaged {
+        /// The member no longer writes to it.
+        segment: SegmentId,
+        /// The segment is removed once the state is synced through this entry.
+        through: LogIndex,
+    },
     /// The log lacks this acknowledged entry, so it is an old copy. The term is that of the leader.
     LostEntries(LogId),
-    /// The leader runs on an old copy of its data. `peer` is that leader, or a voter that this leader has forgotten.
-    OutdatedLeader { peer: MemberId },
+    /// The leader runs on an old copy of its data.
+    OutdatedLeader {
+        /// That leader, or a voter that this leader has forgotten.
+        peer: MemberId,
+    },
     /// A peer sent a message that no correct peer sends: count it, log it, close the connection. This is
     /// never an assertion, because one cloned data directory could then stop every healthy member.
-    InvalidMessage { peer: MemberId, reason: &'static str },
+    InvalidMessage {
+        /// The sender that the message names.
+        peer: MemberId,
+        /// A phrase for the process log.
+        reason: &'static str,
+    },
 }
 
 /// Work for the WAL's thread.
 #[derive(Clone, PartialEq, Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum WalWork {
     /// Carry out the operations in order and report once the last is durable. The next write may be handed
     /// over before that.
-    Write { number: WriteNumber, ops: Vec<WalOp> },
+    Write {
+        /// Rises by one with each write. The report names it.
+        number: WriteNumber,
+        /// They end with a sync.
+        ops: Vec<WalOp>,
+    },
     /// Create a zero-filled segment in the background. Needs no report.
-    Prepare { segment: SegmentId, length: u64 },
+    Prepare {
+        /// The id after that of the segment being written.
+        segment: SegmentId,
+        /// The size of the file in bytes.
+        length: u64,
+    },
     /// Read from a segment and report the bytes.
-    Read { segment: SegmentId, offset: u64, length: u32 },
+    Read {
+        /// The file to read.
+        segment: SegmentId,
+        /// In bytes from the start of the file.
+        offset: u64,
+        /// In bytes.
+        length: u32,
+    },
 }
 
 /// Messages from the log half to the state half. The number in flight is bounded by the consensus limits
 /// `unapplied_entries`, `unapplied_bytes` and `pending_reads`.
 #[derive(Clone, PartialEq, Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ToStateHalf {
     /// Apply these committed entries in order, and answer the clients that wait for them.
-    Apply { entries: Arc<[Entry]>, replies: Vec<PendingReply> },
-    /// Answer this read once the state is applied through `index`.
-    Serve { local_id: LocalRequestId, deadline: Monotonic, index: LogIndex, timeline: Timeline },
-    /// Report as soon as the state is applied through `index`: a lease keepalive waits for it.
-    ReportApplied { index: LogIndex },
-    /// This member's own log is durable through `log`, since `write`. The state store may persist entries up
-    /// to there.
-    Durable { log: LogIndex, write: WriteNumber },
-    /// Send that member a state to which a log from `first` on can be applied. Report `SnapshotEnded` at the
-    /// end.
-    SendSnapshot { to: MemberId, first: LogIndex },
+    Apply {
+        /// Consecutive, and without a gap after the previous ones.
+        entries: Arc<[Entry]>,
+        /// In the order of their entries.
+        replies: Vec<PendingReply>,
+    },
+    /// Answer a linearizable read that the leader has confirmed.
+    Serve {
+        /// The host's id for the read.
+        local_id: LocalRequestId,
+        /// When the client gets an error instead.
+        deadline: Monotonic,
+        /// The state must first be applied through this entry.
+        index: LogIndex,
+        /// The steps that the read has passed so far.
+        timeline: Timeline,
+    },
+    /// Report as soon as an entry is applied.
+    ReportApplied {
+        /// The entry that a lease keepalive waits for.
+        index: LogIndex,
+    },
+    /// The durable part of this member's own log has changed.
+    Durable {
+        /// The state store may persist entries through this one. A truncation lowers it.
+        log: LogIndex,
+        /// The log is durable through `log` since this write.
+        write: WriteNumber,
+    },
+    /// Send a state to another member. Report `SnapshotEnded` at the end.
+    SendSnapshot {
+        /// The receiver.
+        to: MemberId,
+        /// A log from this entry on must be applicable to the state.
+        first: LogIndex,
+    },
     /// Stop sending a snapshot to that member, which no longer needs one.
     StopSnapshot(MemberId),
     /// A message about a snapshot from another member. Chunks are requested one at a time.
-    Snapshot { from: MemberId, message: SnapshotMessage },
-    /// The log continues after a received state through `last`. That state replaces the current one once
-    /// `write` and the log through `last` are durable. Entries that come after this message apply to the new
-    /// state.
-    Install { last: LogId, write: WriteNumber },
+    Snapshot {
+        /// The sender.
+        from: MemberId,
+        /// Consensus has already dropped offers and requests that are not allowed.
+        message: SnapshotMessage,
+    },
+    /// The log continues after a received state. Entries that come after this message apply to the new state.
+    Install {
+        /// The last entry that the received state has applied.
+        last: LogId,
+        /// The received state replaces the current one once this write and the log through `last` are
+        /// durable.
+        write: WriteNumber,
+    },
     /// The received state is not needed.
     NotInstalled,
     /// Sync the state beyond that entry, so that the log through it can be removed: it is corrupt, or the
@@ -174,16 +263,24 @@ pub enum ToStateHalf {
     /// Delete the rows of an interrupted snapshot, because the next one needs their space.
     DropUnfinished,
     /// Another member's digest of its state.
-    Digest { from: MemberId, message: DigestMessage },
+    Digest {
+        /// The sender.
+        from: MemberId,
+        /// Valid in any term.
+        message: DigestMessage,
+    },
 }
 
-/// A client to answer once an entry is applied. `sequence` is the number in the entry's [`RequestId`].
+/// A client to answer once an entry is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct PendingReply {
+    /// The number in the entry's [`RequestId`].
     pub sequence: u64,
+    /// The host's id for the request.
     pub local_id: LocalRequestId,
+    /// When the client gets an error instead of the outcome.
     pub deadline: Monotonic,
+    /// The steps that the request has passed so far.
     pub timeline: Timeline,
 }
 
@@ -205,12 +302,14 @@ pub struct Installable {
 
 /// The Raft status of this member, for `Maintenance.Status` and metrics.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct RaftStatus {
+    /// The id of this member.
     pub member: MemberId,
     /// `None` while this member knows no leader.
     pub leader: Option<MemberId>,
+    /// The current term, which may not be durable yet.
     pub term: Term,
+    /// The last entry that this member knows to be committed.
     pub committed: LogIndex,
     /// The applied index that the log half knows of. The published state may be ahead of it.
     pub applied: LogIndex,
@@ -218,11 +317,15 @@ pub struct RaftStatus {
     pub durable: LogIndex,
     /// The first index that is still in the WAL.
     pub first: LogIndex,
+    /// According to the newest configuration in the log, committed or not.
     pub is_learner: bool,
+    /// How often this process has learned of a new leader.
     pub leader_changes: u64,
+    /// This member's proposals that are neither committed nor given up.
     pub proposals_pending: u64,
     /// The reason why this member should not lead.
     pub trouble: Option<Trouble>,
+    /// `None` while this member has enough disk space and memory.
     pub shortage: Option<DiskShortage>,
     /// Counted only while this member led.
     pub led: LeaderCounts,

@@ -10,52 +10,103 @@ use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// An addressed message. `term` is the sender's, except in pre-votes, where it is the term asked about.
+/// An addressed message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct Envelope {
+    /// The sender.
     pub from: MemberId,
+    /// The receiver. Any other member drops the message as invalid.
     pub to: MemberId,
+    /// The sender's term. A pre-vote, and a reply that grants it, have the term asked about.
     pub term: Term,
+    /// The content.
     pub message: Message,
 }
 
 /// All concerns. A new concern gets a new variant.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::From)]
-#[expect(missing_docs, reason = "each part is documented at its type")]
 pub enum Message {
+    /// Elections and replication.
     Raft(RaftMessage),
+    /// Linearizable reads at a follower.
     Read(ReadMessage),
+    /// Proposals at a follower.
     Forward(ForwardMessage),
+    /// Keepalives and queries for the leader's lease clock.
     Lease(LeaseMessage),
+    /// The transfer of a whole state.
     Snapshot(SnapshotMessage),
+    /// The comparison of states.
     Digest(DigestMessage),
 }
 
 /// Elections and replication.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum RaftMessage {
     /// Asks whether the receiver would vote for the sender in this term. Changes no state (Raft thesis §9.6).
-    PreVote { end: LogId },
-    /// Whether the sender would vote. It promises nothing.
-    PreVoteReply { granted: bool },
-    /// With `transfer`, the leader itself asked for this campaign, so the receiver votes although the leader
-    /// is live.
-    RequestVote { end: LogId, transfer: bool },
+    PreVote {
+        /// The last entry in the sender's log.
+        end: LogId,
+    },
+    /// The reply to `PreVote`. It promises nothing.
+    PreVoteReply {
+        /// Whether the sender would vote.
+        granted: bool,
+    },
+    /// A candidate asks for the receiver's vote in this term (Raft §5.2).
+    RequestVote {
+        /// The last entry in the sender's log.
+        end: LogId,
+        /// The leader itself asked for this campaign, so the receiver votes although the leader is live.
+        transfer: bool,
+    },
     /// The reply to `RequestVote`. It leaves only once the vote is durable (Raft §5.2).
-    Vote { granted: bool },
-    /// Entries after `previous`. `round` is the newest read round at the time of sending.
-    Append { previous: LogId, entries: Vec<Entry>, commit: LogIndex, round: u64 },
-    /// The sender's log durably agrees with the leader's through `matched`.
-    Appended { matched: LogIndex, round: u64 },
-    /// The log has no entry `previous`. `hint` is the sender's guess at the last entry that agrees.
-    AppendRejected { previous: LogId, hint: LogId, round: u64 },
-    /// `commit` is at most what the receiver has acknowledged. All members that the sender hears agree
-    /// durably through `replicated`, so none of them needs the log up to there from another member.
-    Heartbeat { commit: LogIndex, round: u64, replicated: LogIndex },
-    /// Confirms the leader for the reads of this round and of earlier ones.
-    HeartbeatReply { round: u64 },
+    Vote {
+        /// Whether the sender's one vote in this term goes to the receiver.
+        granted: bool,
+    },
+    /// The leader sends entries (Raft §5.3).
+    Append {
+        /// The entry before `entries`. The receiver's log must have it.
+        previous: LogId,
+        /// Empty to announce a commit, or to find out where the logs agree.
+        entries: Vec<Entry>,
+        /// The leader's commit index.
+        commit: LogIndex,
+        /// The newest read round at the time of sending.
+        round: u64,
+    },
+    /// The acknowledgement of one or more appends.
+    Appended {
+        /// The sender's log durably agrees with the leader's through this entry.
+        matched: LogIndex,
+        /// The newest read round in these appends.
+        round: u64,
+    },
+    /// The sender's log lacks the entry before an append.
+    AppendRejected {
+        /// The missing entry, as the append named it.
+        previous: LogId,
+        /// The sender's guess at the last entry that agrees.
+        hint: LogId,
+        /// The read round in the append.
+        round: u64,
+    },
+    /// The leader's sign of life.
+    Heartbeat {
+        /// The leader's commit index, but at most what the receiver has acknowledged.
+        commit: LogIndex,
+        /// The newest read round at the time of sending.
+        round: u64,
+        /// All members that the sender hears agree durably through this entry, so none of them needs the log
+        /// up to there from another member.
+        replicated: LogIndex,
+    },
+    /// The follower's sign of life.
+    HeartbeatReply {
+        /// Confirms the leader for the reads of this round and of earlier ones.
+        round: u64,
+    },
     /// Start a campaign now (leadership transfer, Raft thesis §3.10).
     TimeoutNow,
     /// A follower's report, after a heartbeat.
@@ -68,24 +119,35 @@ pub enum RaftMessage {
 
 /// Linearizable reads that a follower received (ReadIndex, Raft thesis §6.4).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ReadMessage {
     /// Each read has a new id.
     Request(Vec<ReadId>),
-    /// Any state that is applied through `index` may serve these reads.
-    Reply { reads: Vec<ReadId>, index: LogIndex },
+    /// A quorum has confirmed the leader for some reads.
+    Reply {
+        /// Ids from the receiver's requests.
+        reads: Vec<ReadId>,
+        /// Any state that is applied through this entry may serve the reads.
+        index: LogIndex,
+    },
     /// The sender cannot confirm these reads. They may be sent again under new ids.
-    Rejected { reads: Vec<ReadId> },
+    Rejected {
+        /// Ids from the receiver's requests.
+        reads: Vec<ReadId>,
+    },
 }
 
 /// Proposals that a follower received.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ForwardMessage {
     /// Only the leader of the envelope's term appends these, each once.
     Request(Vec<Proposal>),
     /// The leader did not append these.
-    Rejected { requests: Vec<RequestId>, error: ForwardError },
+    Rejected {
+        /// Ids of the receiver's proposals or membership changes.
+        requests: Vec<RequestId>,
+        /// The reason, which is the same for all of them.
+        error: ForwardError,
+    },
     /// A membership change, handled like a proposal.
     Change(Reconfiguration),
 }
@@ -114,28 +176,53 @@ pub enum ForwardError {
 
 /// Messages about a snapshot. Each names its snapshot and is ignored for any other.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum SnapshotMessage {
     /// The state that the receiver needs. Repeated until the transfer ends, as a sign of life.
     Offer(Box<Snapshot>),
-    /// All rows through `after` are stored; `None`: no rows. With a new `run`, all later rows are sent from
-    /// there on. With the current one, sending continues.
-    Fetch { snapshot: SnapshotId, run: u64, after: Option<Position> },
+    /// The receiver of a snapshot reports its progress, and asks for more rows.
+    Fetch {
+        /// The id from the offer.
+        snapshot: SnapshotId,
+        /// With a new number, all rows after `after` are sent. With the current one, sending continues.
+        run: u64,
+        /// All rows through this one are stored; `None`: no rows.
+        after: Option<Position>,
+    },
     /// The chunks of a run arrive in order on one connection, so a gap shows that some were lost. Nothing is
     /// sent again before that. A chunk without rows tells a waiting receiver how far the sender is.
-    Chunk { snapshot: SnapshotId, run: u64, chunk: Chunk },
+    Chunk {
+        /// The id from the offer.
+        snapshot: SnapshotId,
+        /// The number from the `Fetch` that began this run.
+        run: u64,
+        /// The next rows of the run.
+        chunk: Chunk,
+    },
     /// The snapshot is installed or not needed. Ends the transfer.
-    Over { snapshot: SnapshotId },
+    Over {
+        /// The id from the offer.
+        snapshot: SnapshotId,
+    },
     /// The sender no longer has the snapshot.
-    Gone { snapshot: SnapshotId },
-    /// The sender's own state has diverged. It asks for a state to which a log from `first` on can be
-    /// applied.
-    Want { first: LogIndex },
-    /// The sender has lost its state and knows no leader. It asks for a state that has applied `released`,
-    /// the entry after which its log continues. This entry is committed.
-    Lost { released: LogId },
+    Gone {
+        /// The id from the offer.
+        snapshot: SnapshotId,
+    },
+    /// The sender's own state has diverged, and it asks for the receiver's.
+    Want {
+        /// A log from this entry on must be applicable to that state.
+        first: LogIndex,
+    },
+    /// The sender has lost its state and knows no leader. It asks for a state that has applied `released`.
+    Lost {
+        /// The entry after which the sender's log continues. It is committed.
+        released: LogId,
+    },
     /// All chunks were intact, but the state in them is not. Its owner drops the snapshot and checks its keys.
-    Damaged { snapshot: SnapshotId },
+    Damaged {
+        /// The id from the offer.
+        snapshot: SnapshotId,
+    },
 }
 
 /// Describes a snapshot. The receiver compares this with the received state before installing it.

@@ -51,10 +51,12 @@ impl UserId {
 
 /// etcd's `Permission.Type`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum PermissionKind {
+    /// Allows ranges and watches.
     Read,
+    /// Allows puts and deletes.
     Write,
+    /// Allows both.
     ReadWrite,
 }
 
@@ -74,9 +76,10 @@ impl PermissionKind {
 
 /// A permission to access the keys in a range.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Permission {
+    /// The operations that are allowed.
     pub kind: PermissionKind,
+    /// The keys for which they are allowed.
     pub range: KeyRange,
 }
 

@@ -50,12 +50,13 @@ pub enum LeaseCall {
     TimeToLive(LeaseId),
 }
 
-/// The granted and the remaining seconds of a lease. Sent between members, so fields are append-only.
+/// The reply to a [`LeaseCall`]. Sent between members, so fields are append-only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
 #[display("{remaining_s} of {ttl_s} s")]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct LeaseTime {
+    /// The granted time to live, in seconds.
     pub ttl_s: i64,
+    /// Whole seconds until the lease expires. Equal to `ttl_s` only after a keepalive.
     pub remaining_s: i64,
 }
 

@@ -71,10 +71,10 @@ use crate::types::{Revision, RevisionId};
 
 /// One change to a key, as watchers receive it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Event {
     /// Events are ordered by it.
     pub id: RevisionId,
+    /// Whether the key was put or deleted.
     pub kind: EventKind,
     /// A delete has only the key and the mod revision, as in etcd.
     pub kv: StoredKeyValue,
@@ -84,9 +84,10 @@ pub struct Event {
 
 /// etcd's `Event.EventType`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum EventKind {
+    /// The key was created or got a new version.
     Put,
+    /// A client deleted the key, or its lease ended.
     Delete,
 }
 
@@ -107,9 +108,10 @@ pub struct OpCounts {
 
 /// The reply to `HashKV`. It is equal among members, but differs from etcd's hash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct KvHash {
+    /// Comparable only if both revisions are equal.
     pub hash: u32,
+    /// The last revision that the hash covers.
     pub hash_revision: Revision,
     /// -1 before the first compaction.
     pub compact_revision: Revision,

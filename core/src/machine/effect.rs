@@ -29,15 +29,20 @@ pub enum MachineInput<R: StateReader> {
 /// `Members`. So a client that got a reply and then reads from this member sees its own write. The
 /// other effects are emitted as they arise.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum MachineEffect<R: StateReader> {
     /// The state after all steps so far, at most once per flush. Watchers read their events from it.
     Publish(Arc<View<R>>),
     /// The outcome of an applied request of this member.
     Reply(RequestId, Result<Reply, RequestError>),
-    /// Write the batch to the state store atomically, without a sync. The host must first wait until this
-    /// member's WAL is durable up to `applied`.
-    Persist { number: BatchNumber, batch: WriteBatch, applied: LogId },
+    /// Write a batch to the state store atomically, without a sync.
+    Persist {
+        /// The host reports its progress with this number.
+        number: BatchNumber,
+        /// The rows since the previous batch.
+        batch: WriteBatch,
+        /// The host must first wait until this member's WAL is durable through this entry.
+        applied: LogId,
+    },
     /// Changes to leases by the entries applied so far, in order.
     Leases(Vec<LeaseChange>),
     /// A member was removed or has published its name.

@@ -16,22 +16,29 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 /// The contents of a state store, except key-values.
-/// Fields mean the same as in a [`super::View`].
 #[derive(Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Imported<'a> {
+    /// The log continues after this entry.
     pub applied: LogId,
+    /// The newest revision of the keys.
     pub revision: Revision,
     /// -1 if the state was never compacted.
     pub compact_revision: Revision,
     /// Changes up to this revision may be missing.
     pub incomplete_through: Revision,
+    /// The members at `applied`.
     pub configuration: &'a Configuration,
+    /// The names and client URLs of the members that have started.
     pub attributes: &'a BTreeMap<MemberId, MemberAttributes>,
+    /// Ids of members that must never be used again.
     pub removed: &'a BTreeSet<MemberId>,
+    /// The points at which this data has left earlier lineages.
     pub forks: &'a [Fork],
+    /// The raised alarms.
     pub alarms: &'a BTreeSet<Alarm>,
+    /// The leases without their keys, which name their lease themselves.
     pub leases: &'a BTreeMap<LeaseId, Lease>,
+    /// The users and roles of the v3 API.
     pub auth: &'a Auth,
     /// As from [`super::View::v2_rows`].
     pub v2_rows: &'a BTreeMap<Bytes, Bytes>,

@@ -10,12 +10,16 @@ use alloc::sync::Arc;
 
 /// The content of a state directory that a snapshot is being received into.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Receiving {
     /// The directory has no row in [`crate::storage::Table::Meta`].
     Nothing,
-    /// The rows of a snapshot up to `after`.
-    Part { snapshot: SnapshotId, after: Position },
+    /// The beginning of a snapshot, whose transfer can be resumed.
+    Part {
+        /// The snapshot that the rows belong to.
+        snapshot: SnapshotId,
+        /// The last row that is stored.
+        after: Position,
+    },
     /// Anything else, such as a complete state.
     Other,
 }

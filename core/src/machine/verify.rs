@@ -12,11 +12,11 @@ use alloc::{collections::BTreeMap, format};
 use core::ops::ControlFlow;
 
 /// The contents of an intact state store.
-/// Fields mean the same as in a [`super::View`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct StoreSummary {
+    /// The last entry whose changes are stored.
     pub applied: LogId,
+    /// The newest revision of the keys.
     pub revision: Revision,
     /// -1 before the first compaction.
     pub compact_revision: Revision,
@@ -26,6 +26,7 @@ pub struct StoreSummary {
     pub leases: u64,
     /// `None` in a fresh store.
     pub configuration: Option<Configuration>,
+    /// The names and client URLs of the members that have started.
     pub attributes: BTreeMap<MemberId, MemberAttributes>,
     /// The state differs from that of a quorum, or was lost.
     pub is_diverged: bool,

@@ -6,15 +6,19 @@ use core::time::Duration;
 
 /// How much history is kept. Older history is compacted from time to time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Retention {
     /// Keep everything until a client compacts.
     #[default]
     All,
     /// Keep every revision that was the newest at some time in this period.
     Time(Duration),
-    /// Keep `count` revisions before the newest. `every` is the interval between checks.
-    Revisions { count: u64, every: Duration },
+    /// Keep a fixed number of revisions.
+    Revisions {
+        /// The revisions before the newest that are kept.
+        count: u64,
+        /// The interval between checks.
+        every: Duration,
+    },
 }
 
 /// Longest interval between compactions by time.

@@ -45,11 +45,12 @@ pub const fn index_quota_bytes(memory_bytes: u64) -> u64 {
     memory_bytes / 5 * 2
 }
 
-/// The size of a file system, and the part that this process may still use.
+/// The space of one file system.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct FileSystem {
+    /// Its whole size, used or not.
     pub total_bytes: u64,
+    /// The part that this process may still use.
     pub free_bytes: u64,
 }
 
@@ -68,11 +69,12 @@ impl FileSystem {
     }
 }
 
-/// The file systems of the state store and of the WAL, which may be the same.
+/// The file systems of a member, which may be the same.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct DiskSpace {
+    /// The one with the state store.
     pub state: FileSystem,
+    /// The one with the segments of the WAL.
     pub wal: FileSystem,
 }
 

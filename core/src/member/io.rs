@@ -59,12 +59,18 @@ pub enum LogInput {
 
 /// Progress of the WAL's thread.
 #[derive(Clone, PartialEq, Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum WalDone {
     /// All operations of this write and of earlier ones are on stable storage.
     Durable(WriteNumber),
     /// The result of a [`WalWork::Read`].
-    Read { segment: SegmentId, offset: u64, bytes: Bytes },
+    Read {
+        /// As in the request.
+        segment: SegmentId,
+        /// As in the request.
+        offset: u64,
+        /// The raw records, not yet verified.
+        bytes: Bytes,
+    },
     /// An operation failed. Nothing more will become durable in this incarnation.
     Failed(String),
 }
@@ -92,14 +98,25 @@ pub enum LogEffect {
 
 /// Events for the host to log, count or show.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum MemberEvent {
     /// This incarnation is durable. From now on the member handles requests and peer messages.
     Opened,
     /// The term, the role or the known leader has changed.
-    RoleChanged { term: Term, role: Role, leader: Option<MemberId> },
+    RoleChanged {
+        /// The current term, which may not be durable yet.
+        term: Term,
+        /// This member's role in that term.
+        role: Role,
+        /// `None` while no leader is known.
+        leader: Option<MemberId>,
+    },
     /// A peer sent a message that no correct peer sends. The message was dropped.
-    InvalidMessage { peer: MemberId, reason: &'static str },
+    InvalidMessage {
+        /// The sender that the message names.
+        peer: MemberId,
+        /// A phrase for the process log.
+        reason: &'static str,
+    },
     /// The log durably holds entries from a leader, so this member ignores [`LogInput::Banned`] from now on.
     /// The member must not publish its name before that: after a crash it would look like a member that has
     /// lost its data.
@@ -113,9 +130,15 @@ pub enum MemberEvent {
     /// as this member again: the peers may forget their evidence.
     Outdated(Dismissal),
     /// This leader transfers its leadership, because it is about to stop.
-    HandingOver { to: MemberId },
+    HandingOver {
+        /// The target of the transfer.
+        to: MemberId,
+    },
     /// This leader transfers its leadership to a member with a higher priority.
-    Yielding { to: MemberId },
+    Yielding {
+        /// The target of the transfer.
+        to: MemberId,
+    },
     /// This leader transfers its leadership or steps down, because it cannot do its work.
     GivingUp(Trouble),
     /// A segment of the log is corrupt. It is removed once the state is synced beyond it.
@@ -123,9 +146,19 @@ pub enum MemberEvent {
     /// This leader compacts up to that revision, according to its retention settings.
     Compacting(Revision),
     /// A request was rejected because of the quota, and the NOSPACE alarm is being raised.
-    QuotaExceeded { stored_bytes: u64, quota_bytes: u64 },
-    /// This leader raises the NOSPACE alarm for that member because no quorum has room, or clears that alarm.
-    DiskAlarm { active: bool, member: MemberId },
+    QuotaExceeded {
+        /// The size that counts against the quota.
+        stored_bytes: u64,
+        /// See [`super::MemberSettings::quota_bytes`].
+        quota_bytes: u64,
+    },
+    /// This leader raises the NOSPACE alarm because no quorum has room, or clears that alarm.
+    DiskAlarm {
+        /// Whether the alarm is raised.
+        active: bool,
+        /// The member that the alarm names.
+        member: MemberId,
+    },
     /// The disk of this member has reached its reserve, or the consequence has changed. `None`: it has room again.
     DiskShortage(Option<DiskShortage>),
     /// Whether the disk is so full that this member keeps new rows in memory.
@@ -149,18 +182,31 @@ pub enum StateInput<R: StateReader> {
 
 /// Progress of the state store's thread.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum StoreDone<R: StateReader> {
-    /// Batches through this one are stored but not synced. `reader` sees them.
-    Persisted { number: BatchNumber, reader: R },
-    /// Garbage was deleted. `reader` no longer keeps it on disk.
-    Cleaned { reader: R },
+    /// Batches are stored, but not synced.
+    Persisted {
+        /// The newest of these batches.
+        number: BatchNumber,
+        /// Sees all batches through `number`.
+        reader: R,
+    },
+    /// Garbage was deleted.
+    Cleaned {
+        /// Unlike earlier readers, it does not keep this garbage on disk.
+        reader: R,
+    },
     /// Batches through this one are on stable storage.
     Synced(BatchNumber),
-    /// The directory for a state to be received exists. `reader` sees its content.
-    StateBegun { reader: R },
+    /// The directory for a state to be received exists.
+    StateBegun {
+        /// Sees its content, which may come from an interrupted transfer.
+        reader: R,
+    },
     /// Rows of a state being received are stored, or synced.
-    StateStored { reader: R },
+    StateStored {
+        /// Sees the rows received so far.
+        reader: R,
+    },
     /// A state being received could not be stored. The current state is intact.
     StateFailed(String),
     /// The received state is now the current one. Earlier reports were about the previous one.
@@ -193,42 +239,70 @@ pub enum StateEffect<R: StateReader> {
 
 /// Work for the state store's thread, in order.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum StoreWork {
-    /// Write the batch atomically, without a sync. `after` is the WAL write that made the batch's entries
-    /// durable; the host asserts that this write is durable.
-    Persist { number: BatchNumber, batch: WriteBatch, applied: LogId, after: WriteNumber },
+    /// Write a batch atomically, without a sync.
+    Persist {
+        /// `Persisted` and `Synced` report this number.
+        number: BatchNumber,
+        /// The rows since the previous batch.
+        batch: WriteBatch,
+        /// The last entry whose changes the batch has.
+        applied: LogId,
+        /// The WAL write that made the batch's entries durable. The host asserts that this write is durable.
+        after: WriteNumber,
+    },
     /// Sync, and report the newest batch covered.
     Sync,
     /// Delete garbage permanently, if that is worth the work. Later work need not wait for this. `Cleaned`
     /// follows whenever some is deleted.
     Clean(Cleaning),
-    /// Open or create the directory of a state to be received; with `anew`, empty it first. `StateBegun`
-    /// follows.
-    BeginState { state: StateNumber, anew: bool },
+    /// Open or create the directory of a state to be received. `StateBegun` follows.
+    BeginState {
+        /// The number of the state's directory.
+        state: StateNumber,
+        /// Whether to empty the directory first.
+        anew: bool,
+    },
     /// Write rows there atomically, without a sync. `StateStored` follows.
-    StoreRows { state: StateNumber, batch: WriteBatch },
+    StoreRows {
+        /// The number of the state's directory.
+        state: StateNumber,
+        /// Rows of the snapshot.
+        batch: WriteBatch,
+    },
     /// Sync the whole directory, including file names. `StateStored` follows.
-    SyncState { state: StateNumber },
+    SyncState {
+        /// The number of the state's directory.
+        state: StateNumber,
+    },
     /// Use that state for everything from now on. The previous one is removed once nobody reads it.
     /// `Switched` follows.
-    SwitchState { state: StateNumber },
+    SwitchState {
+        /// The number of the state's directory.
+        state: StateNumber,
+    },
     /// Remove that state. Needs no report.
-    DropState { state: StateNumber },
+    DropState {
+        /// The number of the state's directory.
+        state: StateNumber,
+    },
 }
 
 /// Messages from the state half to the log half. Apart from messages about snapshots, a flush emits each at
 /// most once.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ToLogHalf {
-    /// The state is applied and published through `index`.
+    /// A new state is published.
     Applied {
+        /// The last entry that it has applied.
         index: LogIndex,
+        /// Its newest revision.
         revision: Revision,
         /// The compact revision.
         compacted: Revision,
+        /// Its size, for the quota and the reserves.
         size: StateSize,
+        /// The NOSPACE alarms in it.
         alarms: SpaceAlarms,
     },
     /// Changes of leases since the last such message, in order. Comes before the `Applied` that covers them.
@@ -240,20 +314,32 @@ pub enum ToLogHalf {
     /// When the next node of the v2 tree expires, in cluster time.
     V2End(Option<WallMs>),
     /// A message for another member, to be sent in the current term.
-    Send { to: MemberId, message: SnapshotMessage },
+    Send {
+        /// The other side of the transfer.
+        to: MemberId,
+        /// The log half adds the envelope.
+        message: SnapshotMessage,
+    },
     /// The snapshot transfer to that member has ended.
     SnapshotEnded(MemberId),
     /// A message for every other member.
     Digest(DigestMessage),
-    /// This member's state has diverged: it needs one to which a log from `first` on can be applied.
-    AskForState { first: LogIndex },
+    /// This member's state has diverged, so it needs the state of another member.
+    AskForState {
+        /// A log from this entry on must be applicable to that state.
+        first: LogIndex,
+    },
     /// No quorum agrees on a state: raise the CORRUPT alarm.
     Undecided,
     /// That member has offered a state that lacks a committed entry.
     OutdatedLeader(MemberId),
-    /// The cluster's feature level, and the announcement that this member must make. Only sent after a
-    /// change.
-    FeatureLevel { cluster: FeatureLevel, due: Option<LevelAnnouncement> },
+    /// The cluster's feature level or the due announcement has changed.
+    FeatureLevel {
+        /// The level that the cluster uses.
+        cluster: FeatureLevel,
+        /// The announcement that this member must propose, if any.
+        due: Option<LevelAnnouncement>,
+    },
     /// A snapshot was received completely and is synced. The answer is `Install` or `NotInstalled`.
     Installable(Box<Installable>),
 }

@@ -52,27 +52,69 @@ impl Default for SnapshotLimits {
 
 /// Events for logs and metrics.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum SnapshotEvent {
-    /// A state is pinned for this member.
-    Sending { to: MemberId, last: LogId },
-    /// A chunk of this size is on its way to that member.
-    SentChunk { to: MemberId, bytes: usize },
-    /// The transfer ended. `over` is false if this member gave up: the receiver was silent or made no
-    /// progress for too long, or this member's state has diverged.
-    SendingEnded { to: MemberId, over: bool },
-    /// With `resumed`, rows received by an earlier incarnation are not requested again.
-    Receiving { from: MemberId, last: LogId, resumed: bool },
-    /// With `last`, the state is complete and will replace this member's.
-    ReceivedChunk { bytes: usize, last: bool },
+    /// A state is pinned for another member.
+    Sending {
+        /// The receiver.
+        to: MemberId,
+        /// The last entry that the snapshot has applied.
+        last: LogId,
+    },
+    /// A chunk is on its way.
+    SentChunk {
+        /// The receiver.
+        to: MemberId,
+        /// The size of the chunk.
+        bytes: usize,
+    },
+    /// This member no longer sends its state.
+    SendingEnded {
+        /// The receiver.
+        to: MemberId,
+        /// False if this member gave up: the receiver was silent or made no progress for too long, or this
+        /// member's state has diverged.
+        over: bool,
+    },
+    /// This member has accepted an offer.
+    Receiving {
+        /// The sender.
+        from: MemberId,
+        /// The last entry that the snapshot has applied.
+        last: LogId,
+        /// Whether rows that an earlier incarnation has received are kept, and not requested again.
+        resumed: bool,
+    },
+    /// A chunk has arrived intact.
+    ReceivedChunk {
+        /// The size of the chunk.
+        bytes: usize,
+        /// Whether the state is now complete, and will replace this member's.
+        last: bool,
+    },
     /// A chunk differs from what the sender read. It is requested again.
-    ReceivedBad { from: MemberId, what: String },
+    ReceivedBad {
+        /// The sender.
+        from: MemberId,
+        /// The damage, for the process log.
+        what: String,
+    },
     /// The state could not be stored, or is damaged. The next offer starts from the beginning.
-    NotStored { reason: String },
+    NotStored {
+        /// The error, for the process log.
+        reason: String,
+    },
     /// The snapshot is not needed, because this member has reached the entry `last` through its log.
-    NotNeeded { last: LogId },
+    NotNeeded {
+        /// The last entry that the snapshot has applied.
+        last: LogId,
+    },
     /// The received state is now the current one.
-    Installed { last: LogId, state: StateNumber },
+    Installed {
+        /// The last entry that the snapshot has applied.
+        last: LogId,
+        /// The number of its directory.
+        state: StateNumber,
+    },
 }
 
 /// A read from the pinned state, for a thread that may block. [`Self::run`] returns the answer.

@@ -14,16 +14,28 @@ pub const FRAME_HEADER: usize = 9;
 
 /// Why bytes are not a usable frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum FrameError {
     /// More bytes are needed. If there are none, the frame was truncated.
-    Short { needed: usize },
+    Short {
+        /// The least number of bytes, counted from the start of the frame.
+        needed: usize,
+    },
     /// The length exceeds the reader's limit.
-    TooLong { length: usize, limit: usize },
+    TooLong {
+        /// In bytes, as the header states it.
+        length: usize,
+        /// The most bytes that the reader accepts.
+        limit: usize,
+    },
     /// The CRC-32C does not match version and body.
     Checksum,
     /// This release does not know the version of the frame.
-    Version { found: u8, newest: u8 },
+    Version {
+        /// The version in the frame.
+        found: u8,
+        /// The newest version that this release reads.
+        newest: u8,
+    },
     /// The checksum is correct, but the body does not have the format of its version.
     Body,
 }

@@ -25,17 +25,22 @@ pub struct Entry {
 
 /// The content of an entry. Append-only: the variant numbers are on disk and on the wire.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Payload {
     /// A leader's first entry in its term. Committing it commits all earlier entries (Raft §5.4.2, §8).
     Empty,
-    /// The encoded [`crate::command::Command`] of a request.
-    Command { request: RequestId, command: Bytes },
+    /// A change of the state machine.
+    Command {
+        /// Lets the member that received the request find its waiting client.
+        request: RequestId,
+        /// The encoded [`crate::command::Command`].
+        command: Bytes,
+    },
     /// A new list of members. It applies as soon as it is in the log, committed or not.
     Configuration {
         /// The request for the change. `None` for the first members of a cluster and for the end of a joint
         /// configuration.
         request: Option<RequestId>,
+        /// All members after the change, not only the difference.
         configuration: Configuration,
     },
 }

@@ -32,13 +32,18 @@ const VERSION: u8 = 1;
 
 /// The authenticated identity of a request.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Caller {
     /// A request without credentials. It has the role [`GUEST`].
     #[default]
     Guest,
-    /// A user that has authenticated with its password. Valid until the password changes.
-    User { name: String, password_set: u64 },
+    /// A user that has authenticated with its password.
+    User {
+        /// The name from the credentials.
+        name: String,
+        /// The index of the change that set this password. A later change of the password invalidates the
+        /// caller.
+        password_set: u64,
+    },
 }
 
 /// The kind of access to a key that a request needs.
@@ -56,18 +61,23 @@ pub struct Access {
 /// A change with the caller whose permissions it needs. The permissions are checked on the state to which the
 /// change is applied.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Guarded {
+    /// Authenticated by the member that received the request.
     pub caller: Caller,
+    /// Applied only if the caller has the permission.
     pub change: GuardedChange,
 }
 
 /// The change in a [`Guarded`] command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum GuardedChange {
-    /// A request that needs this access to its path.
-    Key { request: Request, access: Access },
+    /// A change of the tree.
+    Key {
+        /// The change and its path.
+        request: Request,
+        /// The access to that path which the caller needs.
+        access: Access,
+    },
     /// Needs the role [`ROOT`] while authentication is enabled.
     Auth(AuthChange),
 }
@@ -86,16 +96,20 @@ pub struct User {
 /// Why a change to users or roles failed. Each variant has an HTTP status, and the text is sent to the
 /// client.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the description of the type explains its variants")]
 pub enum AuthError {
+    /// The request is malformed or contradicts itself.
     #[error("{0}")]
     Invalid(String),
+    /// The caller may not make the change.
     #[error("Insufficient credentials")]
     Unauthorized,
+    /// No caller may make the change.
     #[error("{0}")]
     Forbidden(String),
+    /// The user or role does not exist.
     #[error("{0}")]
     NotFound(String),
+    /// The change does not fit the current users, roles or state of authentication.
     #[error("{0}")]
     Conflict(String),
 }

@@ -1,11 +1,12 @@
 //! Errors of v2 requests. They follow from state and request, so they are equal on every member.
 
+#![expect(missing_docs, reason = "the codes and fields are those of etcd's v2 API")]
+
 use alloc::string::String;
 
 /// The errors of the v2 API. Clients receive the numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u16)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum ErrorCode {
     KeyNotFound = 100,
     CompareFailed = 101,
@@ -74,7 +75,6 @@ impl ErrorCode {
 /// The body of an error response of the v2 API.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{}: {} ({cause}) [{index}]", code.number(), code.message())]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Error {
     pub code: ErrorCode,
     /// The path, failed comparison or field that caused the error.

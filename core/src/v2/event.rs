@@ -16,15 +16,22 @@ pub(crate) const HISTORY_BYTES: u64 = 64 << 20;
 
 /// Stored in the state store, so variants are append-only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum Action {
+    /// A read, which changes nothing.
     Get,
+    /// A write of a node that must not exist yet.
     Create,
+    /// A write without a condition.
     Set,
+    /// A write of a node that must exist.
     Update,
+    /// A delete without a comparison.
     Delete,
+    /// A write that depends on the previous value or index.
     CompareAndSwap,
+    /// A delete that depends on the previous value or index.
     CompareAndDelete,
+    /// The node's time to live has ended.
     Expire,
 }
 
@@ -47,14 +54,18 @@ impl Action {
 
 /// A node as replies and events show it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct NodeImage {
+    /// From the root of the tree.
     pub path: NodePath,
+    /// A directory has children, and a file has a value.
     pub is_directory: bool,
     /// `None` for directories and deleted nodes.
     pub value: Option<Bytes>,
+    /// The index of the change that created the node.
     pub created: u64,
+    /// The index of its last change.
     pub modified: u64,
+    /// In the cluster's time. `None` for a node without a time to live.
     pub expires: Option<WallMs>,
 }
 
@@ -81,13 +92,14 @@ impl NodeImage {
 
 /// One change of the tree, as its client and the watchers receive it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Event {
+    /// The kind of the change.
     pub action: Action,
     /// The index of the change.
     pub index: u64,
     /// The cluster's time of the change.
     pub at: WallMs,
+    /// The node after the change.
     pub node: NodeImage,
     /// The node before the change, without its children.
     pub previous: Option<NodeImage>,
@@ -123,11 +135,11 @@ impl Measure<u64> for Arc<Event> {
 }
 
 /// The node or directory that a client watches.
-/// [`Self::matches`] explains `recursive`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct WatchPoint {
+    /// The node need not exist.
     pub path: NodePath,
+    /// Whether descendants count too, see [`Self::matches`].
     pub recursive: bool,
 }
 

@@ -24,11 +24,12 @@ pub enum Change {
     Expire,
 }
 
-/// A change of the node at a path. [`Change::Expire`] ignores the path.
+/// A change of the v2 tree.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Request {
+    /// The node to change. [`Change::Expire`] ignores it.
     pub path: NodePath,
+    /// The operation, with its conditions.
     pub change: Change,
 }
 

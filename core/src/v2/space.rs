@@ -39,8 +39,8 @@ pub struct Space {
 
 /// A node with the descendants that were requested.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Listing {
+    /// The node itself, without its children.
     pub node: NodeImage,
     /// `None` for a file, and for a directory that was not listed.
     pub children: Option<Vec<Listing>>,

@@ -34,11 +34,14 @@ pub(super) struct AuthToken {
 
 /// The options of `--auth-token=jwt`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the fields are sign-method, ttl, priv-key and pub-key")]
 pub struct TokenSettings {
+    /// `sign-method`: the algorithm of the signatures.
     pub method: SignMethod,
+    /// How long a token is valid after the login.
     pub ttl: Duration,
+    /// `priv-key`: the file with the key that signs tokens.
     pub private: Option<PathBuf>,
+    /// `pub-key`: the file with the key that verifies tokens.
     pub public: Option<PathBuf>,
 }
 

@@ -158,24 +158,51 @@ fn bump_amount(text: &str) -> Result<i64, ValueError> {
 
 /// The reason why `--initial-cluster` describes no cluster with this member.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the error texts describe the variants")]
 pub enum InitialClusterError {
+    /// The value is not a list of `NAME=URL`.
     #[error("invalid value {text:?} for flag -initial-cluster: {reason}")]
-    Syntax { text: String, reason: String },
+    Syntax {
+        /// The whole value of the flag.
+        text: String,
+        /// The part that is invalid, and why.
+        reason: String,
+    },
+    /// Members cannot reach each other over Unix sockets.
     #[error("--initial-cluster has {member}={url}. {NO_UNIX_PEERS}")]
-    UnixPeer { member: String, url: Url },
+    UnixPeer {
+        /// The name before the URL.
+        member: String,
+        /// The URL of the socket.
+        url: Url,
+    },
+    /// The list lacks this member.
     #[error(
         "couldn't find local name {name:?} in the initial cluster configuration (--name is {name:?}, \
          --initial-cluster names {})", names.join(", ")
     )]
-    NotListed { name: String, names: Vec<String> },
+    NotListed {
+        /// The value of `--name`.
+        name: String,
+        /// The names in the list.
+        names: Vec<String>,
+    },
+    /// The list has other addresses for this member than it advertises.
     #[error(
         "--initial-cluster has {name}={listed} but --initial-advertise-peer-urls={advertised}; both must \
          resolve to the same addresses"
     )]
-    DifferentUrls { name: String, listed: String, advertised: String },
+    DifferentUrls {
+        /// The value of `--name`.
+        name: String,
+        /// Its URLs in the list.
+        listed: String,
+        /// The value of `--initial-advertise-peer-urls`.
+        advertised: String,
+    },
+    /// A URL, and the names of two members that have it.
     #[error("duplicate URL {0} in --initial-cluster: used by {1} and by {2}")]
     DuplicateUrl(Url, String, String),
+    /// The names of two members, and the id that both would get.
     #[error("--initial-cluster gives {0:?} and {1:?} the same URLs, so both would be member {2}")]
     DuplicateId(String, String, quorate_core::types::MemberId),
 }

@@ -16,11 +16,12 @@ const BLOCKS: [(&str, &str, &str); 4] = [
     ("socket-options", "socket-", "socket-"),
 ];
 
-/// The settings of a file by flag, and the names of unknown settings.
+/// The content of a configuration file.
 #[derive(PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "the docstring explains both fields")]
 pub struct FileSettings {
+    /// The value of each setting, by the name of its flag.
     pub values: BTreeMap<&'static str, String>,
+    /// The names of settings that match no flag.
     pub unknown: Vec<String>,
 }
 

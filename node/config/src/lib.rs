@@ -71,51 +71,71 @@ const FSYNC_WARNING: &str =
 
 /// The whole configuration of a member.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the other fields are flags, which docs/reference/flags.md describes")]
 pub struct Config {
+    /// `--name`: finds this member in `--initial-cluster`, and is shown in the list of members.
     pub name: String,
+    /// The root of this member's files.
     pub data_dir: PathBuf,
+    /// `None`: the WAL is inside `data_dir`.
     pub wal_dir: Option<PathBuf>,
+    /// The addresses at which this member accepts clients.
     pub listen_client_urls: Vec<Url>,
     /// If there are any, `listen_client_urls` serve gRPC only.
     pub listen_client_http_urls: Vec<Url>,
+    /// The addresses at which this member accepts other members.
     pub listen_peer_urls: Vec<Url>,
     /// For client URLs with the scheme `https` or `unixs`.
     pub client_tls: TlsSettings,
+    /// For connections between members, in both directions.
     pub peer_tls: TlsSettings,
     /// Without a certificate, this member generates one.
     pub client_auto_tls: bool,
+    /// As `client_auto_tls`, for connections between members.
     pub peer_auto_tls: bool,
+    /// The time until a generated certificate expires.
     pub self_signed_years: u32,
     /// Peers must connect from an address in their certificate.
     pub checks_peer_addresses: bool,
     /// File with the master keys. If there is one, the data directory is encrypted.
     pub encryption_key_file: Option<PathBuf>,
+    /// The continuous backup, and the restore from it.
     pub backup: BackupSettings,
+    /// The client URLs that the list of members shows for this member.
     pub advertise_client_urls: Vec<Url>,
+    /// The addresses at which other members should reach this member.
     pub advertise_peer_urls: Vec<Url>,
     /// `advertise_peer_urls` if the flag was set, otherwise empty: the default is often wrong for a member
     /// that already has data.
     pub explicit_peer_urls: Vec<Url>,
     /// Source address of connections to peers; `None`: the system chooses.
     pub local_peer_address: Option<IpAddr>,
+    /// `--feature-gates`.
     pub feature_gates: FeatureGates,
     /// The members of `--initial-cluster` by name, each with its sorted peer URLs.
     pub initial_cluster: Result<BTreeMap<String, Vec<Url>>, InitialClusterError>,
     /// Where to learn the members, if `--initial-cluster` does not list them.
     pub discovery: Option<Discovery>,
+    /// Whether a member without data founds a cluster, or joins a running one.
     pub initial_cluster_state: ClusterState,
+    /// Whether a process without usable data adds itself to the cluster, in place of the member at its
+    /// address.
     pub auto_join: bool,
+    /// Makes the ids of a new cluster differ from those of other clusters with the same addresses.
     pub initial_cluster_token: String,
     /// If set, this member continues as a cluster of one, because the other members are lost. The value is
     /// the number to add to the revision.
     pub force_new_cluster: Option<i64>,
     /// At least one flag that identifies the member of a new cluster was set.
     pub has_founding_flags: bool,
+    /// The time between two heartbeats of a leader.
     pub heartbeat_interval: Duration,
+    /// The least time without a leader's message before a follower campaigns.
     pub election_timeout: Duration,
+    /// Applied entries between two syncs of the state store.
     pub snapshot_count: u64,
+    /// Entries that are kept for slow followers; fewer if they are large.
     pub snapshot_catchup_entries: u64,
+    /// Skips syncs, so a power cut may lose acknowledged writes.
     pub unsafe_no_fsync: bool,
     /// `--socket-reuse-port`.
     pub reuse_port: bool,
@@ -127,41 +147,57 @@ pub struct Config {
     pub retention: Retention,
     /// `None`: only the disk limits the size of the data.
     pub quota_bytes: Option<u64>,
+    /// Larger requests of clients are rejected.
     pub max_request_bytes: usize,
+    /// The memory for buffers and caches.
     pub memory: MemoryBudget,
+    /// Txns with more operations are rejected.
     pub max_txn_ops: usize,
     /// Threads that serve clients; at least one.
     pub workers: usize,
+    /// The limit of HTTP/2 streams on each connection of a client.
     pub max_concurrent_streams: u32,
+    /// The pings on connections of gRPC clients.
     pub keepalive: Keepalive,
     /// `--watch-progress-notify-interval`.
     pub progress_interval: Duration,
+    /// Whether a member asks for pre-votes before it starts a new term.
     pub pre_vote: bool,
+    /// Whether the first election timeout after a start is short.
     pub initial_election_tick_advance: bool,
+    /// The leadership moves to the healthy member with the highest value.
     pub leader_priority: u8,
     /// Reject membership changes that could cost the cluster its quorum.
     pub strict_reconfig_check: bool,
+    /// `--max-learners`.
     pub learners_max: usize,
     /// `--enable-grpc-gateway`.
     pub gateway: bool,
+    /// Whether the web console is served. It needs `gateway`.
     pub console: bool,
+    /// The clients to which the v2 API is served.
     pub v2: V2Access,
+    /// Whether the metrics also have the duration of each RPC.
     pub extensive_metrics: bool,
     /// Requests that take longer are logged.
     pub slow_request: Duration,
     /// Requests are also logged if their last phase, applying or reading, takes longer.
     pub slow_apply: Duration,
+    /// The cost of hashing a new password. Each step doubles the time.
     pub bcrypt_cost: u32,
     /// See docs/guides/users.md.
     pub users_file: Option<PathBuf>,
+    /// A token of type "simple" expires this long after its last use.
     pub auth_token_ttl: Duration,
     /// The keys of JSON web tokens; `None`: tokens of type "simple".
     pub token_settings: Option<TokenSettings>,
+    /// The origins whose pages may call the HTTP API (`--cors`).
     pub cors: Cors,
     /// Accepted values of the Host header (`--host-whitelist`).
     pub hosts: Hosts,
     /// Additional URLs for `/metrics` and health checks.
     pub listen_metrics_urls: Vec<Url>,
+    /// The level, format and outputs of the process log.
     pub log: LogSettings,
     /// `None` without `--audit-log`.
     pub audit: Option<AuditSettings>,

@@ -3,8 +3,6 @@
 //! The budget bounds all memory that grows with requests of clients and messages of members, and all buffers
 //! and caches. It does not include the code and the index, which gets the rest of the memory.
 
-#![expect(missing_docs, reason = "each share has its description in its value")]
-
 use std::{fmt, fs, path::Path};
 
 /// Upper bound of the default budget.
@@ -17,32 +15,41 @@ pub const BUDGET_LEAST_BYTES: u64 = 64 << 20;
 /// The whole budget, in the unit in which the size of a share is given.
 const WHOLE: u64 = 256;
 
-/// A part of the budget: its size in 256ths, and its use.
+/// A part of the budget.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Share {
+    /// Its size in 256ths of the budget.
     pub parts: u64,
+    /// Its use, as a phrase for operators.
     pub what: &'static str,
 }
 
-const fn share(parts: u64, what: &'static str) -> Share {
-    Share { parts, what }
+/// Defines constants of [`Share`], each with its use as its documentation.
+macro_rules! shares {
+    ($($name:ident: $parts:literal, $what:literal;)*) => {
+        $(
+            #[doc = concat!("The share for ", $what, ".")]
+            pub const $name: Share = Share { parts: $parts, what: $what };
+        )*
+    };
 }
 
-pub const ANSWERS: Share = share(32, "responses being sent to clients");
-pub const RECEIVED: Share = share(24, "large requests");
-pub const RESULTS: Share = share(12, "sorting, responses that have no slices, and txns with very many ops");
-pub const PROPOSALS: Share = share(16, "pending proposals");
-pub const WATCH_RESPONSES: Share = share(32, "watch responses not yet read by clients, over all workers");
-pub const STREAMS: Share = share(72, "open RPCs of clients, and the first bytes of requests that wait");
-pub const UNAPPLIED_LOG: Share = share(32, "log entries not yet applied");
-pub const PEER_INBOX: Share = share(16, "received messages of other members, not yet processed");
-pub const UNPERSISTED: Share = share(8, "rows not yet written to the state store");
-pub const BLOCK_CACHE: Share = share(4, "cached blocks of the state store's tables");
-pub const VALUE_MEMTABLE: Share =
-    share(4, "newest values of the state store, not yet in a file; at most 8 MiB");
-pub const MEMTABLE: Share = share(1, "newest rows of another keyspace of the state store; at most 8 MiB");
-pub const RECENT_ROWS: Share = share(1, "newest rows, for readers and watchers");
-pub const LOG_TAIL: Share = share(1, "newest log entries, for followers that are slightly behind");
+shares! {
+    ANSWERS: 32, "responses being sent to clients";
+    RECEIVED: 24, "large requests";
+    RESULTS: 12, "sorting, responses that have no slices, and txns with very many ops";
+    PROPOSALS: 16, "pending proposals";
+    WATCH_RESPONSES: 32, "watch responses not yet read by clients, over all workers";
+    STREAMS: 72, "open RPCs of clients, and the first bytes of requests that wait";
+    UNAPPLIED_LOG: 32, "log entries not yet applied";
+    PEER_INBOX: 16, "received messages of other members, not yet processed";
+    UNPERSISTED: 8, "rows not yet written to the state store";
+    BLOCK_CACHE: 4, "cached blocks of the state store's tables";
+    VALUE_MEMTABLE: 4, "newest values of the state store, not yet in a file; at most 8 MiB";
+    MEMTABLE: 1, "newest rows of another keyspace of the state store; at most 8 MiB";
+    RECENT_ROWS: 1, "newest rows, for readers and watchers";
+    LOG_TAIL: 1, "newest log entries, for followers that are slightly behind";
+}
 
 /// All shares, with their paths. Their sum is below the whole budget.
 pub const SHARES: &[(&str, &Share)] = quorate_core::named_constants! {

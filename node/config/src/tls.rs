@@ -38,11 +38,12 @@ impl TlsSettings {
     }
 }
 
-/// A certificate chain, and the private key of its first certificate.
+/// The files with which a member proves its identity.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the docstring explains both fields")]
 pub struct KeyPair {
+    /// The certificate chain, in PEM format.
     pub cert_file: PathBuf,
+    /// The private key of the first certificate, in PEM format.
     pub key_file: PathBuf,
 }
 

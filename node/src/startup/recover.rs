@@ -414,11 +414,12 @@ fn begin(
     Ok((identity::Place { identity: log.identity.clone(), configuration, lineage: None }, Vec::new()))
 }
 
-/// An open state store, and the last applied entry if the store contains data.
+/// An open state store.
 #[derive(Debug)]
-#[expect(missing_docs, reason = "the docstring explains both fields")]
 pub struct Stored {
+    /// The state directory that is in use.
     pub store: StateStore,
+    /// The last entry whose changes are stored. `None` if the store is empty.
     pub applied: Option<LogId>,
 }
 

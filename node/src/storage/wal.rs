@@ -62,11 +62,14 @@ pub const ETCD_ASIDE: &str = "aside-etcd";
 /// the kernel may have discarded data that was written before.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("write-ahead log: cannot {operation} {path}: {message}")]
-#[expect(missing_docs, reason = "the docstring explains the fields")]
 pub struct WalError {
+    /// The verb after "cannot" in the text.
     pub operation: &'static str,
+    /// The segment or directory.
     pub path: PathBuf,
+    /// Tells a full disk from other failures, for example.
     pub kind: io::ErrorKind,
+    /// The text of the system's error.
     pub message: String,
 }
 

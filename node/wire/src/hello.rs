@@ -30,12 +30,14 @@ pub const JOIN: &[u8; 8] = b"QUORATE+";
 /// The version of the frames on a peer connection.
 pub const PROTOCOL: u8 = 1;
 
-/// The first frame of a connection: its sender, the expected receiver, and the kind of its traffic.
+/// The first frame of a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Hello {
+    /// The claims of the sender, which the receiver checks.
     pub from: PeerIdentity,
+    /// The member that the sender expects at this address.
     pub to: MemberId,
+    /// The kind of messages that the connection will carry.
     pub channel: Channel,
     /// The URLs of the sender. The receiver may not know this member or its new address.
     pub peer_urls: Vec<String>,
@@ -139,16 +141,19 @@ pub enum HelloReply {
     Dismissed(MemberId, Dismissal),
 }
 
-/// The reason why a connection is rejected, with the variants of [`HelloReply`].
+/// The reason why a connection is rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the description of the type explains its variants")]
 pub enum PeerRejection {
+    /// The process may try again, see [`HelloReply::Rejected`].
     #[error("{0}")]
     Rejected(String),
+    /// The process must not run with its data, see [`HelloReply::Banned`].
     #[error("{0}")]
     Banned(String),
+    /// The member can never connect again, see [`HelloReply::Removed`].
     #[error("{REMOVED}")]
     Removed,
+    /// The process must check this evidence, see [`HelloReply::Dismissed`].
     #[error("{}", .1.explain(*.0))]
     Dismissed(MemberId, Dismissal),
 }

@@ -24,10 +24,12 @@ pub struct WatchSender(pub mpsc::Sender<WatchStreamRequest>);
 
 /// A request of a client on its stream (etcd API, `WatchRequest`).
 #[derive(Clone, PartialEq, Debug)]
-#[expect(missing_docs, reason = "mirrors etcd's message")]
 pub enum WatchStreamRequest {
+    /// Starts a watch on this stream.
     Create(WatchRequest),
+    /// Ends a watch. An unknown id gets no response.
     Cancel(WatchId),
+    /// Asks for the revision up to which all watches of the stream have their events.
     Progress,
 }
 

@@ -11,9 +11,10 @@ pub(crate) const WRONG_TOKEN: &str = "unknown or expired token";
 
 /// An event that an operator may want to see. Clients can cause any number of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "each variant is explained by its type")]
 pub enum ServerEvent<'a> {
+    /// A client could not authenticate.
     FailedLogin(FailedLogin<'a>),
+    /// A request took longer than the limit for logging.
     SlowRequest(SlowRequest),
 }
 

@@ -45,52 +45,83 @@ const SYNCS_MAX: usize = 128;
 /// never renamed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-#[expect(missing_docs, reason = "the names are those of the JSON that the console shows")]
 pub enum Event {
+    /// The process of the member has begun.
     Started,
+    /// The member has become a candidate.
     Campaigned {
+        /// The term for which it asks for votes.
         term: u64,
     },
+    /// The member has learned of a leader, or has lost it.
     LeaderChanged {
+        /// The member's term after the change.
         term: u64,
+        /// `None` while it knows no leader.
         leader: Option<HexId>,
     },
+    /// The member has a connection to a peer.
     PeerConnected {
+        /// The peer.
         member: HexId,
     },
+    /// The member has lost its connection to a peer.
     PeerLost {
+        /// The peer.
         member: HexId,
     },
+    /// The list of members has a new one.
     MemberAdded {
+        /// The new member.
         member: HexId,
+        /// Whether it begins without a vote.
         is_learner: bool,
     },
+    /// A learner has become a voter.
     MemberPromoted {
+        /// The new voter.
         member: HexId,
     },
+    /// A member has left the cluster for good.
     MemberRemoved {
+        /// Its id, which is never used again.
         member: HexId,
     },
+    /// The applied state has a new alarm.
     AlarmRaised {
+        /// The member that the alarm names.
         member: HexId,
+        /// The name of its kind, such as `NOSPACE`.
         alarm: String,
     },
+    /// The applied state no longer has an alarm.
     AlarmCleared {
+        /// The member that the alarm names.
         member: HexId,
+        /// The name of its kind, such as `NOSPACE`.
         alarm: String,
     },
+    /// The member has stopped sending its state.
     SnapshotSent {
+        /// The receiver.
         member: HexId,
+        /// The duration of the transfer.
         took_ms: u64,
+        /// False if the sender gave up.
         is_complete: bool,
     },
+    /// The member has replaced its state by a received one.
     SnapshotInstalled {
+        /// The duration of the transfer.
         took_ms: u64,
     },
     /// The member's state differs from a quorum's, or cannot be read.
     StateDamaged,
+    /// The slow requests of a short period, as one event.
     SlowRequests {
+        /// Their number.
         count: u64,
+        /// The duration of the slowest.
         longest_ms: u64,
     },
     /// An event of a newer release.

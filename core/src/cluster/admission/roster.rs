@@ -29,11 +29,14 @@ pub struct Announced {
 
 /// All members with their announcements, and the removed ones.
 #[derive(Clone, Debug, Default)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Roster {
+    /// Voters and learners.
     pub members: Vec<Member>,
+    /// The facts that the members have recorded about themselves in the log.
     pub announced: Announced,
+    /// Ids that must never be used again.
     pub removed: BTreeSet<MemberId>,
+    /// Tells this cluster apart from others with the same cluster id.
     pub lineage: Lineage,
     /// No member was added or removed since the founding.
     pub has_only_founders: bool,
@@ -47,19 +50,23 @@ pub struct Roster {
 
 /// The members of a cluster, as reported to a process that asks.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct ClusterMembers {
+    /// The cluster id, which a new member adopts.
     pub cluster: ClusterId,
+    /// Voters and learners.
     pub members: Vec<ClusterMember>,
+    /// `None` if the answering member does not know it yet.
     pub lineage: Option<LineageId>,
 }
 
-/// The id, peer URLs and role of one member, as reported to a process that asks.
+/// One member, as reported to a process that asks.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct ClusterMember {
+    /// Its id, which a new member with these peer URLs adopts.
     pub member: MemberId,
+    /// The addresses at which other members reach it.
     pub peer_urls: Vec<String>,
+    /// Whether it receives the log but has no vote.
     pub is_learner: bool,
     /// Whether the member has run before.
     pub has_started: bool,

@@ -1,5 +1,7 @@
 //! Changes to users and roles, as log entries contain them.
 
+#![expect(missing_docs, reason = "the fields mean the same as in the requests of etcd's auth API")]
+
 use super::{
     Account, Auth, AuthError, AuthRevision, Grants, Permission, ROOT, Role, User, UserId, role_bytes,
 };
@@ -11,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 /// Stored in the log, so variants are append-only. Passwords are already hashed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum AuthChange {
     /// Sets a new random key for tokens. Does nothing if authentication is already enabled.
     Enable { token_key: Bytes },

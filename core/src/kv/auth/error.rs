@@ -1,8 +1,9 @@
 //! Errors of authentication, and of changes to users and roles.
 
+#![expect(missing_docs, reason = "a variant without a description means the same as etcd's error")]
+
 /// `web` maps each variant to etcd's code and text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum AuthError {
     RootUserMissing,
     RootRoleMissing,

@@ -4,11 +4,12 @@
 use crate::types::KeyRange;
 use bytes::Bytes;
 
-/// All keys from `start` to before `end`. `None` is no upper bound.
+/// Consecutive keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Interval {
+    /// The first key, included.
     pub start: Bytes,
+    /// The key after the last, excluded. `None` is no upper bound.
     pub end: Option<Bytes>,
 }
 

@@ -21,12 +21,25 @@ pub struct Size {
 
 /// An entry of a [`Folder`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Child {
-    /// A key without a further separator, with the encoded size, revision and lease of its newest version.
-    Key { key: Bytes, bytes: u64, modified: Revision, lease: LeaseId },
-    /// All keys with `prefix`, which ends with the separator.
-    Folder { prefix: Bytes, size: Size },
+    /// A key without a further separator.
+    Key {
+        /// The whole key, with the prefix of the folder.
+        key: Bytes,
+        /// The encoded size of its newest version.
+        bytes: u64,
+        /// The revision of its newest version.
+        modified: Revision,
+        /// 0 for none.
+        lease: LeaseId,
+    },
+    /// All keys with a longer common prefix.
+    Folder {
+        /// Ends with the separator.
+        prefix: Bytes,
+        /// Covers the keys at all depths.
+        size: Size,
+    },
 }
 
 /// One page of the children of a prefix.

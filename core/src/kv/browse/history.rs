@@ -12,8 +12,8 @@ use core::iter::successors;
 
 /// The put or delete of a key at one revision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Change {
+    /// The revision that made the change.
     pub revision: Revision,
     /// 0 if the key was deleted.
     pub version: i64,

@@ -14,12 +14,14 @@ use bytes::Bytes;
 /// Keys that are returned for each lease or queue. The others are only counted.
 const KEYS_SHOWN_MAX: usize = 10;
 
-/// The id of a lease, its granted TTL in seconds, and the number of all its keys.
+/// A lease, as the console lists it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct LeaseSummary {
+    /// The id from its grant.
     pub id: LeaseId,
+    /// The granted time to live in seconds, not the remaining time.
     pub ttl_s: i64,
+    /// The number of all its keys, also those beyond `keys`.
     pub key_count: u64,
     /// The first keys.
     pub keys: Vec<Bytes>,
@@ -34,12 +36,14 @@ pub struct LeasePage {
     pub next: Option<LeaseId>,
 }
 
-/// A key in a lock queue, with its lease and its create revision.
+/// A key in a lock queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct QueuedKey {
+    /// The whole key, with the name of the lock as its prefix.
     pub key: Bytes,
+    /// The waiter leaves the queue when this lease ends.
     pub lease: LeaseId,
+    /// The create revision, which orders the queue.
     pub created: Revision,
     /// The candidates of an election have values; etcd's clients of a lock have none.
     pub has_value: bool,

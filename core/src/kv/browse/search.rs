@@ -48,8 +48,8 @@ enum Position {
 
 /// A key that has the wanted text in its name or its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Match {
+    /// The whole key.
     pub key: Bytes,
     /// The part of the value around the match; empty if only the key matches.
     pub excerpt: Bytes,

@@ -56,15 +56,22 @@ pub struct Ownership {
 
 /// The next step of the host. Each variant but `Done` names the input that continues the waiter.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum WaiterEffect {
     /// Grant a lease, then pass [`WaiterInput::Lease`].
-    GrantLease { ttl_s: i64 },
+    GrantLease {
+        /// The time to live, in seconds.
+        ttl_s: i64,
+    },
     /// Run a txn, then pass [`WaiterInput::Txn`].
     Txn(Txn),
     /// Wait until one of the keys is deleted at `from` or later, or until compaction may hide the deletion.
     /// Then pass [`WaiterInput::Changed`].
-    Watch { keys: [Bytes; 2], from: Revision },
+    Watch {
+        /// The key before the waiter's in the queue, and the waiter's own.
+        keys: [Bytes; 2],
+        /// The revision after the one at which the waiter has read the queue.
+        from: Revision,
+    },
     /// `None`: the queue key is gone, most likely because its lease ended.
     Done(Option<Ownership>),
 }

@@ -11,13 +11,18 @@ use bytes::{Buf, Bytes};
 
 /// One version of a key, decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct KeyValue {
+    /// Never empty in the store.
     pub key: Bytes,
+    /// The revision of the first put since the key was last deleted.
     pub create_revision: Revision,
+    /// The revision that wrote this version.
     pub mod_revision: Revision,
+    /// The number of puts since the key was created, from 1.
     pub version: i64,
+    /// Not compressed.
     pub value: Bytes,
+    /// 0 for none.
     pub lease: LeaseId,
 }
 
@@ -57,13 +62,18 @@ const LEASE: u8 = number_tag(6);
 
 /// A borrowed key-value, for encoding and decoding.
 #[derive(Clone, Copy, Debug, Default)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct KeyValueRef<'a> {
+    /// As [`KeyValue::key`].
     pub key: &'a [u8],
+    /// As [`KeyValue::create_revision`].
     pub create: Revision,
+    /// As [`KeyValue::mod_revision`].
     pub modified: Revision,
+    /// As [`KeyValue::version`].
     pub version: i64,
+    /// The bytes of the value field.
     pub value: &'a [u8],
+    /// As [`KeyValue::lease`].
     pub lease: LeaseId,
 }
 

@@ -12,34 +12,61 @@ use serde::{Deserialize, Serialize};
 
 /// A membership change. Append-only: the variant numbers are on the wire.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum MembershipChange {
-    /// Add a voter or a learner, with an id and peer URLs that no other member has.
-    Add { member: MemberId, peer_urls: Vec<String>, learner: bool },
+    /// Add a voter or a learner.
+    Add {
+        /// An id that no member has, or ever had.
+        member: MemberId,
+        /// No other member may have any of them.
+        peer_urls: Vec<String>,
+        /// Whether the member has no vote until it is promoted.
+        learner: bool,
+    },
     /// Make a learner a voter.
     Promote(MemberId),
     /// Change a member's peer URLs.
-    Update { member: MemberId, peer_urls: Vec<String> },
+    Update {
+        /// A voter or a learner.
+        member: MemberId,
+        /// No other member may have any of them.
+        peer_urls: Vec<String>,
+    },
     /// Remove a voter or a learner for good.
     Remove(MemberId),
     /// Replace several members by several others at once.
-    Replace { removed: BTreeSet<MemberId>, added: BTreeMap<MemberId, Vec<String>> },
-    /// Add a learner that joins by itself, and remove the silent member that had its address.
-    Join { member: MemberId, peer_urls: Vec<String>, replaced: Option<MemberId> },
+    Replace {
+        /// The members that leave for good.
+        removed: BTreeSet<MemberId>,
+        /// The new members, with their peer URLs.
+        added: BTreeMap<MemberId, Vec<String>>,
+    },
+    /// Add a learner that joins by itself.
+    Join {
+        /// An id that no member has, or ever had.
+        member: MemberId,
+        /// The addresses at which other members reach it.
+        peer_urls: Vec<String>,
+        /// The silent member that had its address, and is removed in the same step.
+        replaced: Option<MemberId>,
+    },
     /// Make such a learner a voter, if the new quorum does not depend on it.
     Graduate(MemberId),
 }
 
 /// Why a membership change was rejected. Append-only, as above.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum ChangeError {
+    /// The id of a new member is in use.
     MemberExists,
+    /// Another member has one of the peer URLs.
     PeerUrlExists,
     /// The member does not exist or was removed. Removed ids are never used again.
     MemberNotFound,
+    /// The member to promote is already a voter.
     NotLearner,
+    /// The learner to promote is too far behind the leader, or does not answer.
     LearnerNotReady,
+    /// The change would exceed `--max-learners`.
     TooManyLearners,
     /// Too few of the resulting voters have ever started.
     NotEnoughStarted,

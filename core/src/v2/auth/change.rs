@@ -16,49 +16,68 @@ use serde::{Deserialize, Serialize};
 
 /// Each name is one component of a [`NodePath`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum AuthChange {
+    /// Turns authentication on.
     Enable,
+    /// Turns authentication off.
     Disable,
+    /// Creates or changes a user.
     User(UserChange),
+    /// Deletes the user with this name.
     DeleteUser(String),
+    /// Creates or changes a role.
     Role(RoleChange),
+    /// Deletes the role with this name.
     DeleteRole(String),
 }
 
 /// Creates the user if it does not exist, unless roles are granted or revoked.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct UserChange {
+    /// The user to create or change.
     pub name: String,
     /// The hash of a new password. `None` keeps the password.
     pub password: Option<String>,
     /// Only for a new user.
     pub roles: Names,
+    /// Roles to add to an existing user.
     pub grant: Vec<String>,
+    /// Roles to take from an existing user.
     pub revoke: Vec<String>,
 }
 
 /// Creates the role, unless permissions are granted or revoked.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct RoleChange {
+    /// The role to create or change.
     pub name: String,
+    /// Only for a new role.
     pub permissions: Permissions,
+    /// Patterns to add to an existing role.
     pub grant: Option<Permissions>,
+    /// Patterns to take from an existing role.
     pub revoke: Option<Permissions>,
 }
 
 /// The result of a change.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Changed {
     /// The response has no user or role.
     Done,
-    /// The user after the change. As in etcd, `is_new` is false if the request has roles.
-    User { is_new: bool, roles: Names },
-    /// The permissions of the role after the change, and whether the change created it.
-    Role { is_new: bool, permissions: Permissions },
+    /// A user was created or changed.
+    User {
+        /// Whether the change created the user. As in etcd, it is false if the request has roles.
+        is_new: bool,
+        /// The roles after the change.
+        roles: Names,
+    },
+    /// A role was created or changed.
+    Role {
+        /// Whether the change created the role.
+        is_new: bool,
+        /// The permissions after the change.
+        permissions: Permissions,
+    },
 }
 
 impl AuthChange {

@@ -11,9 +11,10 @@ pub type Names = Option<Vec<String>>;
 ///
 /// Stored as the value of a role's node. Fields are append-only, with a new format version.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Permissions {
+    /// The patterns of the keys that may be read.
     pub read: Names,
+    /// The patterns of the keys that may be changed.
     pub write: Names,
 }
 

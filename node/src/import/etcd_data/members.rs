@@ -35,14 +35,18 @@ impl Member {
     }
 }
 
-/// A member in the log of an import and in the JSON of `quorate check`. The ID is hexadecimal.
+/// A member in the log of an import and in the JSON of `quorate check`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields mirror etcd's message Member")]
 pub struct MemberReport {
+    /// Hexadecimal, as etcd's tools show it.
     pub id: String,
+    /// Empty if the member has never started.
     pub name: String,
+    /// The addresses at which other members reach it.
     pub peer_urls: Vec<String>,
+    /// Empty if the member has never started.
     pub client_urls: Vec<String>,
+    /// Whether it receives the log but has no vote.
     pub is_learner: bool,
 }
 

@@ -67,10 +67,12 @@ pub struct Run {
 
 /// A state at a time.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are those of the state")]
 pub struct Moment {
+    /// On the wall clock of this machine.
     pub time: WallMs,
+    /// The last entry of etcd's log that the shadow had applied.
     pub applied: LogIndex,
+    /// The shadow's revision after that entry.
     pub revision: Revision,
 }
 

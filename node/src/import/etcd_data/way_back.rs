@@ -80,9 +80,10 @@ pub struct WayBack<'a> {
 
 /// The new files of etcd.
 #[derive(Debug)]
-#[expect(missing_docs, reason = "the fields are those of the member")]
 pub struct WentBack {
+    /// The cluster and the member that etcd will start as.
     pub identity: Identity,
+    /// The term in etcd's new log.
     pub term: Term,
     /// The revision after all entries, including those that may not be committed.
     pub revision: Revision,

@@ -13,40 +13,68 @@ pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Certificates, keys or revocation lists cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the error texts describe the variants")]
 pub enum TlsError {
+    /// The system cannot read this file.
     #[error("cannot read {0}")]
     Read(PathBuf, #[source] io::Error),
+    /// This file was read, but its content is invalid.
     #[error("{0}")]
     Content(PathBuf, #[source] Cause),
+    /// This file should have certificates, but has none.
     #[error("{0} contains no certificate in PEM format")]
     NoCertificate(PathBuf),
+    /// The key in this file needs a passphrase, which no flag can give.
     #[error("the private key in {0} is encrypted; decrypt it: openssl pkey -in {0} -out NEW_FILE")]
     EncryptedKey(PathBuf),
+    /// This file should have a private key, but has none.
     #[error("{0} contains no private key in PEM format")]
     NoKey(PathBuf, #[source] pem::Error),
+    /// One text for each certificate whose type of key is not supported.
     #[error("{}", .0.join("; "))]
     UnsupportedKeys(Vec<String>),
+    /// A file that etcd has generated cannot be saved before it is replaced.
     #[error("cannot copy {0}")]
     Copy(PathBuf, #[source] io::Error),
+    /// No self-signed certificate can be created in this directory.
     #[error("cannot generate a certificate in {0}")]
     Generate(PathBuf, #[source] Cause),
+    /// rustls rejects the authorities or revocation lists for incoming connections.
     #[error("cannot verify client certificates")]
     ClientVerifier(#[source] VerifierBuilderError),
+    /// rustls rejects the authorities or revocation lists for outgoing connections.
     #[error("cannot verify the certificates of members")]
     ServerVerifier(#[source] VerifierBuilderError),
+    /// A listener needs TLS, but the flags name no certificate.
     #[error("no certificate is configured")]
     NotConfigured,
+    /// The private key is well-formed, but cannot be used.
     #[error("cannot use {key_file} and {cert_file}: {why}. {NEW_KEY}")]
-    UnusableKey { key_file: PathBuf, cert_file: PathBuf, why: String },
+    UnusableKey {
+        /// The file with the private key.
+        key_file: PathBuf,
+        /// The file with the certificate chain.
+        cert_file: PathBuf,
+        /// The reason, for the operator.
+        why: String,
+    },
+    /// The certificate in this file cannot be parsed.
     #[error("cannot read the certificate in {0}")]
     InvalidCertificate(PathBuf, #[source] Cause),
+    /// The public key in the certificate is not that of the private key.
     #[error("{cert_file} and {key_file} do not match: the certificate belongs to another private key")]
-    KeyMismatch { cert_file: PathBuf, key_file: PathBuf },
+    KeyMismatch {
+        /// The file with the certificate chain.
+        cert_file: PathBuf,
+        /// The file with the private key.
+        key_file: PathBuf,
+    },
+    /// The flags do not allow the other side.
     #[error(transparent)]
     Rejected(#[from] CertificateRejection),
+    /// Any other error of the TLS library.
     #[error(transparent)]
     Rustls(#[from] rustls::Error),
+    /// Any other error of the system.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -57,15 +85,30 @@ pub(super) fn in_file(path: impl Into<PathBuf>, cause: impl Into<Cause>) -> TlsE
 
 /// The handshake has succeeded, but the flags do not allow the certificate of the other side.
 #[derive(Clone, Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the error texts describe the variants")]
 pub enum CertificateRejection {
+    /// No name or address in the certificate matches the source of the connection.
     #[error(
         "{certificate} is not valid for {address}, the address of the connection (see \
          --peer-skip-client-san-verification)"
     )]
-    Address { certificate: String, address: IpAddr },
+    Address {
+        /// A description of the certificate, for the operator.
+        certificate: String,
+        /// The source of the connection.
+        address: IpAddr,
+    },
+    /// The flags allow only certain names, and the other side has no certificate.
     #[error("no certificate was presented, {allowed}")]
-    Missing { allowed: String },
+    Missing {
+        /// A description of the names that the flags allow.
+        allowed: String,
+    },
+    /// The certificate has none of the allowed names.
     #[error("client certificate authentication failed: {certificate}, {allowed}")]
-    Name { certificate: String, allowed: String },
+    Name {
+        /// A description of the certificate, for the operator.
+        certificate: String,
+        /// A description of the names that the flags allow.
+        allowed: String,
+    },
 }

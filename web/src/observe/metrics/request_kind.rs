@@ -4,23 +4,37 @@ use quorate_core::command::Command;
 
 /// The `Debug` text of each kind is etcd's name for it, if etcd has the kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the variants are the labels of etcd's metrics")]
 pub enum RequestKind {
+    /// A read of keys outside a txn.
     Range,
+    /// A txn without writes, which needs no log entry.
     ReadonlyTxn,
+    /// [`Command::Put`].
     Put,
+    /// [`Command::DeleteRange`].
     DeleteRange,
+    /// [`Command::Txn`]: a txn that may write.
     Txn,
+    /// [`Command::Compact`].
     Compaction,
+    /// [`Command::Alarm`].
     Alarm,
+    /// [`Command::Publish`].
     ClusterMemberAttrSet,
+    /// [`Command::LeaseGrant`].
     LeaseGrant,
+    /// [`Command::LeaseRevoke`] and [`Command::LeaseExpire`].
     LeaseRevoke,
+    /// [`Command::LeaseCheckpoint`].
     LeaseCheckpoint,
     // Kinds that etcd 3.7 does not have. They are only logged.
+    /// A read of the v2 API.
     V2Read,
+    /// A change of the v2 tree, or of its users and roles.
     V2Write,
+    /// A change of the users or roles of the v3 API.
     Auth,
+    /// A command that members propose for themselves, such as [`Command::ConfirmLog`].
     Internal,
 }
 
