@@ -102,7 +102,8 @@ fn delete() {
     host.put(shuffled(DELETED_KEYS, 1).map(numbered_key), 64);
     let range = KeyRange { key: numbered_key(0), end: numbered_key(DELETED_KEYS) };
     let entry = host.entry(&Command::DeleteRange(DeleteRange { range, prev_kv: false }));
-    let (before, mut out) = (status_bytes("VmRSS:"), Vec::new());
+    let before = status_bytes("VmRSS:");
+    let mut out = Vec::new();
     let spent = cpu_ns(|| {
         host.machine.step(MachineInput::Apply([entry].into()), &mut out);
         host.machine.flush(&mut out);
@@ -152,7 +153,8 @@ fn load_after(fill: impl FnOnce(&mut Host) -> u64) {
     let stored = host.stored.take().expect("the rows were stored");
     // Resets the peak. The first machine stays, so that the second one cannot reuse its memory.
     fs::write("/proc/self/clear_refs", "5").expect("Linux");
-    let (before, mut loaded) = (status_bytes("VmRSS:"), None);
+    let before = status_bytes("VmRSS:");
+    let mut loaded = None;
     let spent = cpu_ns(|| loaded = Some(open(0, stored)));
     let peak = (status_bytes("VmHWM:") - before) / KEYS;
     println!("load of {KEYS} keys: {} ms, peak {peak} bytes a key", spent / 1_000_000);
@@ -186,7 +188,8 @@ impl Host {
 
     /// Returns the CPU time in nanoseconds, without the time to encode the commands.
     fn run(&mut self, commands: impl Iterator<Item = Command>, batch: usize) -> u64 {
-        let (mut commands, mut spent) = (commands.peekable(), 0);
+        let mut commands = commands.peekable();
+        let mut spent = 0;
         while commands.peek().is_some() {
             let timed = commands.by_ref().take(TIMED_COMMANDS);
             let entries: Vec<Entry> = timed.map(|command| self.entry(&command)).collect();

@@ -178,7 +178,8 @@ impl<R: StateReader> Machine<R> {
         let (store, index_log) = opening::open_store(reader, &tables)?;
         let own_requests = (settings.member, settings.incarnation);
         let applier = Applier::new(own_requests, (store, index_log), tables, v2, settings.limits);
-        let (hashes, reached) = (CompactionHashes::default(), reached(&applier));
+        let hashes = CompactionHashes::default();
+        let reached = reached(&applier);
         let machine = Self {
             limits: settings.limits,
             view: Arc::new(applier.snapshot(hashes.kept(), Earlier::default())),
@@ -243,7 +244,8 @@ impl<R: StateReader> Machine<R> {
     /// The announcement that this member must make if the level that it last announced differs from the
     /// newest level that its release supports.
     pub(crate) fn due_announcement(&self) -> Option<LevelAnnouncement> {
-        let (member, newest) = (self.member(), self.limits.feature_level);
+        let member = self.member();
+        let newest = self.limits.feature_level;
         let is_member = self.view.configuration.contains(member);
         (is_member && self.view.levels.of(member) != newest).then_some(LevelAnnouncement { member, newest })
     }
@@ -452,13 +454,15 @@ impl<R: StateReader> Machine<R> {
     /// A cleaning that leaves no row of a finished compaction. `None` for a diverged state, which stays as it is.
     #[must_use]
     pub fn thorough_cleaning(&self) -> Option<Cleaning> {
-        let (needed, limits) = (self.compactor.synced.index_log_from, self.limits.cleaning.thorough());
+        let needed = self.compactor.synced.index_log_from;
+        let limits = self.limits.cleaning.thorough();
         (!self.failed && !self.is_diverged()).then(|| Cleaning::new(&self.applier.store, needed, limits))
     }
 
     /// Does one slice of each kind of work, so that none can starve another.
     fn background_work(&mut self, out: &mut Vec<MachineEffect<R>>) {
-        let (leaves, may_checkpoint) = (self.limits.slice_leaves.max(1), self.may_checkpoint());
+        let leaves = self.limits.slice_leaves.max(1);
+        let may_checkpoint = self.may_checkpoint();
         self.dirty |= self.hashes.slice(leaves * HASHED_KEYS_PER_LEAF);
         let Applier { store, index_log, batch, .. } = &mut self.applier;
         if self.compactor.has_work() {

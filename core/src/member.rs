@@ -165,7 +165,8 @@ pub fn open<R: StateReader>(
         machine.bootstrap(bootstrap.clone());
     }
     let stored = machine.configuration().cloned().unwrap_or(bootstrap);
-    let (applied, before) = (machine.applied().index, recovered.before.index);
+    let applied = machine.applied().index;
+    let before = recovered.before.index;
     let state = recovered.state;
     let mut log = LogHalf::new(
         consensus,

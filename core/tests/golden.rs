@@ -241,7 +241,8 @@ fn change_number(change: &MembershipChange) -> u8 {
 }
 
 fn changes() -> Vec<MembershipChange> {
-    let (member, peer_urls) = (MemberId(0xc), vec!["http://c:2380".to_owned()]);
+    let member = MemberId(0xc);
+    let peer_urls = vec!["http://c:2380".to_owned()];
     vec![
         MembershipChange::Add { member, peer_urls: peer_urls.clone(), learner: true },
         MembershipChange::Promote(member),

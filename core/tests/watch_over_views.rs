@@ -330,7 +330,8 @@ impl World {
             1 => Bytes::from_static(b"\0"),
             _ => Bytes::from_static(b"k06"),
         };
-        let (compacted, newest) = (self.view.compact_revision().0.max(1), self.view.revision().0);
+        let compacted = self.view.compact_revision().0.max(1);
+        let newest = self.view.revision().0;
         let start = if self.below(4) == 0 {
             0
         } else {

@@ -173,7 +173,8 @@ impl<R: StateReader> KeyWalk<'_, R> {
     }
 
     fn compare(&self, etcd: (bool, KeyValueRef<'_>), own: (bool, KeyValueRef<'_>)) -> Option<&'static str> {
-        let ((is_tombstone, etcd), (is_own_tombstone, own)) = (etcd, own);
+        let (is_tombstone, etcd) = etcd;
+        let (is_own_tombstone, own) = own;
         // An import takes a key off a lease that does not exist.
         let is_orphan = own.lease == LeaseId(0) && !self.state.leases.contains_key(&etcd.lease);
         if etcd.key != own.key {

@@ -108,7 +108,8 @@ impl EtcdLog {
             if self.kept_bytes <= APPLIED_BYTES_MAX || oldest.id.index > self.applied {
                 break;
             }
-            (self.emptied, self.kept_bytes) = (oldest.id.index, self.kept_bytes - oldest.data.len());
+            self.emptied = oldest.id.index;
+            self.kept_bytes = self.kept_bytes - oldest.data.len();
             empty(oldest);
         }
         Ok(())

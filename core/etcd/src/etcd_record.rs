@@ -90,7 +90,9 @@ impl EtcdRecords {
     /// # Errors
     /// The record is incomplete or damaged.
     pub fn decode(&mut self, record: &[u8]) -> Result<EtcdRecord, String> {
-        let (mut kind, mut checksum, mut data) = (0, 0, &[][..]);
+        let mut kind = 0;
+        let mut checksum = 0;
+        let mut data = &[][..];
         for (field, value) in fields(record).ok_or("malformed record")? {
             match field {
                 1 => kind = value.number().unwrap_or(0).cast_unsigned(),

@@ -55,7 +55,8 @@ impl EtcdSnapshot {
     /// The content of the file.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let (mut metadata, mut snapshot) = (Vec::new(), Vec::new());
+        let mut metadata = Vec::new();
+        let mut snapshot = Vec::new();
         put_message(bytes_tag(1), &self.members(), &mut metadata);
         metadata.extend(numbers([(2, self.last.index.0), (3, self.last.term.0)]));
         put_message(bytes_tag(1), &self.v2_store, &mut snapshot);

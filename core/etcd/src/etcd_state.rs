@@ -222,7 +222,8 @@ fn member_id(key: &[u8]) -> Option<MemberId> {
 }
 
 fn alarm(key: &[u8]) -> Option<Option<Alarm>> {
-    let (mut member, mut number) = (MemberId(0), 0);
+    let mut member = MemberId(0);
+    let mut number = 0;
     for (field, value) in fields(key)? {
         match field {
             1 => member = MemberId(value.number()?.cast_unsigned()),
@@ -236,7 +237,8 @@ fn alarm(key: &[u8]) -> Option<Option<Alarm>> {
 }
 
 fn lease(row: &[u8]) -> Option<(LeaseId, Lease)> {
-    let (mut id, mut lease) = (LeaseId(0), Lease { ttl_s: 0, granted: LogIndex(0), remaining_s: None });
+    let mut id = LeaseId(0);
+    let mut lease = Lease { ttl_s: 0, granted: LogIndex(0), remaining_s: None };
     for (field, value) in fields(row)? {
         match field {
             1 => id = LeaseId(value.number()?),
@@ -267,7 +269,8 @@ fn user(row: &[u8]) -> Option<(String, User)> {
 }
 
 fn role(row: &[u8]) -> Option<(String, Vec<Permission>)> {
-    let (mut name, mut permissions) = (String::new(), Vec::new());
+    let mut name = String::new();
+    let mut permissions = Vec::new();
     for (field, value) in fields(row)? {
         match field {
             1 => name = text(value.bytes()?)?,
@@ -279,7 +282,8 @@ fn role(row: &[u8]) -> Option<(String, Vec<Permission>)> {
 }
 
 fn permission(row: &[u8]) -> Option<Permission> {
-    let (mut number, mut range) = (0, KeyRange { key: Bytes::new(), end: Bytes::new() });
+    let mut number = 0;
+    let mut range = KeyRange { key: Bytes::new(), end: Bytes::new() };
     for (field, value) in fields(row)? {
         match field {
             1 => number = value.number()?,

@@ -42,7 +42,8 @@ pub fn hash_of_etcd<R: StateReader>(
 /// The state store cannot be read.
 pub fn hash_of_empty_etcd<R: StateReader>(view: &View<R>, compacted: Revision) -> Result<u32, RequestError> {
     let key = |kv: &[u8]| KeyValueRef::decode(kv).map(|found| found.key.to_vec());
-    let (mut kept, mut hash) = (BTreeMap::new(), crc32c(Bucket::Key.name().as_bytes()));
+    let mut kept = BTreeMap::new();
+    let mut hash = crc32c(Bucket::Key.name().as_bytes());
     view.export(RevisionId::default(), |id, _, kv| {
         kept.extend((id.main <= compacted).then(|| (key(kv), id)));
         ControlFlow::Continue(())

@@ -79,7 +79,8 @@ impl KeyHash {
                 && !(row.is_tombstone && row.revision == compacted)
         };
         let mut hash = crc32c(b"key");
-        let (mut end, mut run) = (End::default(), None);
+        let mut end = End::default();
+        let mut run = None;
         for row in rows {
             if counts(row) {
                 run.get_or_insert(end);

@@ -275,8 +275,10 @@ fn visit_leaf_row(
     let head = HEADER_BYTES + row * ROW_BYTES;
     let word = |at: usize| u32_at(node, head + at).map(|word| word as usize);
     let parts = (|| {
-        let (flags, key_at, key_bytes, value_bytes) =
-            (word(0)?, head.checked_add(word(4)?)?, word(8)?, word(12)?);
+        let flags = word(0)?;
+        let key_at = head.checked_add(word(4)?)?;
+        let key_bytes = word(8)?;
+        let value_bytes = word(12)?;
         let value_at = key_at.checked_add(key_bytes)?;
         Some((flags, node.get(key_at..value_at)?, node.get(value_at..value_at.checked_add(value_bytes)?)?))
     })();

@@ -47,7 +47,8 @@ impl<F: FileBytes> Database<F> {
     pub fn hash_kv(&self, asked: Revision) -> Result<KvSummary, String> {
         let damage = |damage: FileDamage| damage.to_string();
         let compact_revision = EtcdState::read(self).map_err(damage)?.compact_revision;
-        let (mut hash, mut newest) = (KeyHash::default(), compact_revision.max(Revision(1)));
+        let mut hash = KeyHash::default();
+        let mut newest = compact_revision.max(Revision(1));
         let visited = self.changes(&mut |key, value| {
             newest = newest.max(check_change(key, value)?.0.main);
             hash.take(key, value)

@@ -304,7 +304,9 @@ impl Admission {
         roster: &Roster,
         now: Monotonic,
     ) -> Result<(), AdmissionError> {
-        let (member, ours, theirs) = (peer.member, self.cluster, peer.cluster);
+        let member = peer.member;
+        let ours = self.cluster;
+        let theirs = peer.cluster;
         // Before this member had a lineage, it may have accepted a process of an earlier cluster with equal ids.
         let seen = self
             .seen

@@ -254,7 +254,8 @@ mod tests {
 
     #[test]
     fn a_restore_asks_unless_one_branch_is_the_newest() {
-        let (drill, moved) = ([first(30), restored(OTHER)], [first(10), restored(OTHER)]);
+        let drill = [first(30), restored(OTHER)];
+        let moved = [first(10), restored(OTHER)];
         assert_eq!(newest(&drill, Some(OWN)), [&drill[0]]);
         assert_eq!(newest(&moved, Some(OTHER)), [&moved[1]]);
         assert_eq!(newest(&moved, None).len(), 2);

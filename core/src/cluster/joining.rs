@@ -338,7 +338,8 @@ mod tests {
     #[test]
     fn lagging_member_does_not_block_a_join() {
         let mut joining = joining(&[BOTH[0], BOTH[1], ("third", "http://c:1")]);
-        let (a, c) = ((1, "http://a:1", true), (3, "http://c:1", true));
+        let a = (1, "http://a:1", true);
+        let c = (3, "http://c:1", true);
         assert_eq!(joining.on_answer("old", running(&[a, c])), Ok(None));
         assert_eq!(joining.on_answer("third", running(&[a, c])), Ok(None), "each of them may");
         assert!(joining.on_answer("old", running(&[a, (2, "http://b:1", false), c])).unwrap().is_some());

@@ -165,8 +165,8 @@ impl StartError {
         const REPLACE: &str = "replace this member: run `quorate member remove` and `quorate member add` (not with --auto-join), \
              and start it with an empty data directory (and an empty --wal-dir)";
         const PROMISES: &str = "data that this member has acknowledged is lost. Nothing was changed";
-        let (Place { directory: log, found: in_log }, Place { directory: state, found: in_state }) =
-            (log, state);
+        let Place { directory: log, found: in_log } = log;
+        let Place { directory: state, found: in_state } = state;
         match self {
             Self::LogUnreadable => format!("cannot read the write-ahead log in {log}: {in_log}. {RETRY}"),
             Self::StateUnreadable => format!("cannot read the state store in {state}: {in_state}. {RETRY}"),

@@ -284,7 +284,8 @@ mod tests {
             needs_state: Some(LogIndex(needed)),
             ..survivor(member, 3, 120)
         };
-        let (intact, newer) = (survivor(1, 3, 100), Objection::Repairable(MemberId(2)));
+        let intact = survivor(1, 3, 100);
+        let newer = Objection::Repairable(MemberId(2));
         assert_eq!(chosen(&[intact.clone(), without_state(2, 100)], None), (1, vec![newer.clone()]));
         assert_eq!(chosen(&[intact.clone(), without_state(2, 101)], None), (1, vec![]), "no state fits");
         assert_eq!(chosen(&[survivor(1, 2, 100), without_state(2, 100)], None), (1, vec![]), "overruled");

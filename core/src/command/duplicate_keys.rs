@@ -141,7 +141,8 @@ impl<'a> Intervals<'a> {
     }
 
     fn insert(&mut self, start: &'a [u8], end: End<'a>) {
-        let (mut start, mut end) = (start, end);
+        let mut start = start;
+        let mut end = end;
         if let Some((&from, &to)) =
             self.disjoint.range::<[u8], _>((Bound::Unbounded, Bound::Included(start))).next_back()
             && to.is_beyond(start)

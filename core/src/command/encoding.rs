@@ -95,7 +95,8 @@ fn compressed(command: &Command) -> Option<Command> {
 
 /// All puts of a command, in both branches of each txn.
 fn puts_of(command: &mut Command) -> Vec<&mut Put> {
-    let (mut puts, mut txns) = (Vec::new(), Vec::new());
+    let mut puts = Vec::new();
+    let mut txns = Vec::new();
     match command {
         Command::Put(put) => puts.push(put),
         Command::Txn(txn) => txns.push(txn),

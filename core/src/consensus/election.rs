@@ -51,7 +51,8 @@ impl Shared {
     }
 
     fn other_voters(&self) -> Vec<MemberId> {
-        let (member, configuration) = (self.member(), self.configuration());
+        let member = self.member();
+        let configuration = self.configuration();
         configuration
             .members()
             .into_iter()
@@ -149,7 +150,8 @@ impl Consensus {
     fn ask_again(&mut self, out: &mut Vec<ConsensusEffect>) {
         let shared = &mut self.shared;
         shared.ask_again_at = shared.now + shared.settings.heartbeat_interval;
-        let (member, end) = (shared.member(), shared.log.last());
+        let member = shared.member();
+        let end = shared.log.last();
         let (votes, term, message) = match &self.state {
             State::PreCandidate(votes) => (votes, shared.campaign_term, RaftMessage::PreVote { end }),
             // The candidate's own vote counts once it is durable. Requests to others leave only then.

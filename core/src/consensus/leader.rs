@@ -62,7 +62,8 @@ pub(super) struct Standing {
 impl Leader {
     /// Starts to lead the current term by appending an empty entry.
     pub(super) fn new(shared: &mut Shared) -> Self {
-        let (member, now) = (shared.member(), shared.now);
+        let member = shared.member();
+        let now = shared.now;
         let term_start = shared.log.last().index.next();
         let others = shared.membership.reachable().members().into_iter().filter(|id| *id != member);
         let leader = Self {
@@ -110,7 +111,8 @@ impl Leader {
     /// Whether a quorum was heard within the last election timeout. Otherwise the leader steps down, so that
     /// its clients look for another.
     fn check_quorum(&self, shared: &Shared) -> bool {
-        let (member, now) = (shared.member(), shared.now);
+        let member = shared.member();
+        let now = shared.now;
         let heard = |id| {
             if id == member {
                 now

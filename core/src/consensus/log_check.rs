@@ -37,7 +37,8 @@ impl Shared {
     /// Reads the next part of the log if a check is due. Each flush reads at most one part, so an idle member
     /// reads one part per heartbeat.
     pub(super) fn check_log(&mut self, out: &mut Vec<ConsensusEffect>) {
-        let (limits, check) = (self.settings.limits, &mut self.log_check);
+        let limits = self.settings.limits;
+        let check = &mut self.log_check;
         if self.now < check.due || check.reading.is_some() || self.durability.has_failed() {
             return;
         }
@@ -50,7 +51,8 @@ impl Shared {
         if let Some(Location { segment, offset, length }) = check.reading {
             out.push(ConsensusEffect::Wal(WalWork::Read { segment, offset, length }));
         } else {
-            (check.next, check.due) = ((SegmentId(0), 0), self.now + limits.check_log_every);
+            check.next = (SegmentId(0), 0);
+            check.due = self.now + limits.check_log_every;
         }
     }
 

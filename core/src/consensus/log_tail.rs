@@ -195,7 +195,8 @@ mod tests {
         for _ in 0..200 {
             let mut log = Log::new(LogId::default(), Vec::new());
             let mut model = alloc::vec![0_u64];
-            let (mut evicted, mut compacted) = (0, 0);
+            let mut evicted = 0;
+            let mut compacted = 0;
             for _ in 0..100 {
                 let last = model.len() as u64 - 1;
                 match rng.next_u64() % 8 {

@@ -55,8 +55,10 @@ impl Shared {
         if self.now < self.preference.report_at {
             return;
         }
-        let (now, lag_max, priority, is_able) =
-            (self.now, self.lag_max(), self.settings.priority, self.is_able());
+        let now = self.now;
+        let lag_max = self.lag_max();
+        let priority = self.settings.priority;
+        let is_able = self.is_able();
         self.preference.report_at = now + self.settings.heartbeat_interval / 2;
         self.preference.pongs.retain(|_, at| now.since(*at) < lag_max);
         let reaches = self.preference.pongs.keys().copied().collect();
@@ -98,7 +100,9 @@ impl Leader {
     /// Starts a transfer to the best voter once it has been healthy for long enough. Runs once per heartbeat
     /// interval.
     pub(super) fn yield_if_due(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) {
-        let (now, own, timeout) = (shared.now, shared.settings.priority, shared.settings.election_timeout);
+        let now = shared.now;
+        let own = shared.settings.priority;
+        let timeout = shared.settings.election_timeout;
         if own < DEFAULT_PRIORITY {
             self.peers.keys().for_each(|peer| shared.send(*peer, RaftMessage::Ping, out));
         }

@@ -133,7 +133,8 @@ impl Proposals {
         if self.cancelled.is_empty() {
             return;
         }
-        let (cancelled, before) = (core::mem::take(&mut self.cancelled), self.held.len());
+        let cancelled = core::mem::take(&mut self.cancelled);
+        let before = self.held.len();
         let is_cancelled = |waiter: Option<Waiter>| {
             waiter.and_then(|waiter| waiter.local_id).is_some_and(|id| cancelled.contains(&id))
         };
@@ -419,7 +420,8 @@ impl Shared {
     /// Ends proposals after [`PENDING_TIMEOUTS_MAX`]. A held one will never be committed. The outcome of a sent
     /// one is unknown, because its message may be lost or late.
     pub(super) fn expire_proposals(&mut self, out: &mut Vec<ConsensusEffect>) {
-        let (now, limit) = (self.now, self.settings.election_timeout * PENDING_TIMEOUTS_MAX);
+        let now = self.now;
+        let limit = self.settings.election_timeout * PENDING_TIMEOUTS_MAX;
         let is_over = |held: &mut Held| held.since.is_some_and(|since| now.since(since) >= limit);
         while let Some(held) = self.proposals.held.pop_front_if(is_over) {
             out.push(self.proposals.reject(held.request(), held.waiter, RequestError::NoLeader));

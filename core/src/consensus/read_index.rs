@@ -201,7 +201,8 @@ impl Shared {
 
     /// Rejects reads that had no leader for an election timeout, or no answer for [`ANSWER_TIMEOUTS`].
     pub(super) fn expire_reads(&mut self, out: &mut Vec<ConsensusEffect>) {
-        let (now, limit) = (self.now, self.settings.election_timeout);
+        let now = self.now;
+        let limit = self.settings.election_timeout;
         while let Some((_, read)) = self.reads.unsent.pop_front_if(|(since, _)| now.since(*since) >= limit) {
             out.push(ConsensusEffect::RejectRead(read, RequestError::NoLeader));
         }

@@ -78,7 +78,8 @@ impl Leader {
     /// Sends one append if it is useful and fits the window. Returns whether another one may follow.
     fn send_append(&mut self, peer: MemberId, shared: &Shared, out: &mut Vec<ConsensusEffect>) -> bool {
         let limits = shared.settings.limits;
-        let (round, commit) = (self.rounds.newest, shared.commit);
+        let round = self.rounds.newest;
+        let commit = shared.commit;
         let is_spared = self.spares(peer, shared);
         let Some(progress) = self.peers.get_mut(&peer) else { return false };
         if progress.waits_for_snapshot() {

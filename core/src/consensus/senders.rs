@@ -39,7 +39,8 @@ impl Consensus {
     /// Whether the sender is a voter, although this member is the only one and has never added it. No election can
     /// reveal that such a member runs on an old disk.
     fn has_forgotten(&self, from: MemberId, message: &Message) -> bool {
-        let (own, voters) = (self.shared.member(), &self.configuration().voters);
+        let own = self.shared.member();
+        let voters = &self.configuration().voters;
         matches!(message, Message::Raft(RaftMessage::Heartbeat { .. } | RaftMessage::PreVote { .. }))
             && self.shared.leader == Some(own)
             && voters.iter().eq([&own])

@@ -224,7 +224,8 @@ impl Shared {
         assert!(last_term <= self.term, "an entry of term {last_term} in term {}", self.term);
         let needed = self.state_synced < self.released;
         assert!(!needed, "released {} but the state is synced to {}", self.released, self.state_synced);
-        let (unapplied, delivered) = (self.log.unapplied_bytes(), self.log.delivered_bytes());
+        let unapplied = self.log.unapplied_bytes();
+        let delivered = self.log.delivered_bytes();
         assert!(
             delivered <= unapplied,
             "{delivered} bytes at the machine, of {unapplied} that are not applied"

@@ -148,7 +148,10 @@ impl Shared {
         self.membership = Membership::new(last.index, configuration);
         self.cluster_clock.on_logged(time);
         let index = last.index;
-        (self.commit, self.delivered, self.applied, self.state_synced) = (index, index, index, index);
+        self.commit = index;
+        self.delivered = index;
+        self.applied = index;
+        self.state_synced = index;
         self.commit_recorded = index;
         self.has_no_state = false;
         self.released = index;

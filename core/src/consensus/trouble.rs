@@ -56,7 +56,8 @@ impl Shared {
 impl Leader {
     /// Runs once per heartbeat interval. Returns false if this member must stop leading.
     pub(super) fn check_trouble(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) -> bool {
-        let (now, stored) = (shared.now, self.matched_by(shared.configuration(), shared));
+        let now = shared.now;
+        let stored = self.matched_by(shared.configuration(), shared);
         if stored != self.stored.0 || stored == shared.log.last().index {
             self.stored = (stored, now);
         }
@@ -67,7 +68,8 @@ impl Leader {
         self.trouble.take_if(|(known, _)| Some(*known) != found);
         let Some(found) = found else { return true };
         let (trouble, since) = *self.trouble.get_or_insert((found, now));
-        let (waited, patience) = (now.since(since), shared.patience(trouble));
+        let waited = now.since(since);
+        let patience = shared.patience(trouble);
         if trouble == Trouble::CommitStalls && waited >= patience {
             // A transfer would wait for the same entries.
             shared.health.cannot_commit_until = now + shared.settings.election_timeout * REMEMBER_TIMEOUTS;
@@ -126,11 +128,13 @@ impl Consensus {
     /// at its quota can still store the writes during the restart of another.
     #[must_use]
     pub fn voter_without_room(&self) -> Option<MemberId> {
-        let (leader, shared) = (self.leader()?, &self.shared);
+        let leader = self.leader()?;
+        let shared = &self.shared;
         if leader.standings.is_empty() && shared.health.room == Room::Enough {
             return None;
         }
-        let (members, room) = (shared.configuration(), |id| leader.room_of(id, shared));
+        let members = shared.configuration();
+        let room = |id| leader.room_of(id, shared);
         let answers = |id| {
             let peer = leader.peers.get(&id);
             peer.is_none_or(|peer| shared.now.since(peer.heard) <= shared.settings.election_timeout)

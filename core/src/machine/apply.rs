@@ -388,7 +388,8 @@ impl<R: StateReader> Applier<R> {
         BumpRevision { revisions }: BumpRevision,
     ) -> Result<Reply, ApplyError> {
         let bumped = Revision(self.store.revision.0.saturating_add(revisions));
-        (self.store.revision, self.store.imported_through) = (bumped, bumped);
+        self.store.revision = bumped;
+        self.store.imported_through = bumped;
         self.write_small(|_, batch| tables::IMPORTED.write(&bumped, batch));
         self.compact(Compact { revision: bumped, physical: false })
     }
@@ -396,7 +397,8 @@ impl<R: StateReader> Applier<R> {
     fn change_lineage(&mut self, step: &LineageStep) -> Reply {
         if let Some(next) = self.lineage.after(step, self.store.revision) {
             self.write_small(|_, batch| tables::LINEAGE.write(&next, batch));
-            (self.lineage, self.has_new_history) = (Arc::new(next), true);
+            self.lineage = Arc::new(next);
+            self.has_new_history = true;
         }
         Reply::Published
     }
@@ -551,7 +553,8 @@ impl<R: StateReader> Applier<R> {
     }
 
     pub fn check_invariants(&self) {
-        let (compacted, newest) = (self.store.compact_revision, self.store.revision);
+        let compacted = self.store.compact_revision;
+        let newest = self.store.revision;
         assert!(compacted <= newest, "compacted to {compacted}, above the newest revision {newest}");
     }
 }

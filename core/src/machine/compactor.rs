@@ -59,7 +59,8 @@ impl Compactor {
     /// Notes that batches up to `number` are synced.
     pub fn on_synced(&mut self, number: BatchNumber) {
         if let Some((_, horizon)) = self.syncing.take_if(|(batch, _)| *batch <= number) {
-            (self.synced, self.is_due) = (horizon, true);
+            self.synced = horizon;
+            self.is_due = true;
         }
     }
 

@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn a_state_stays_while_it_is_claimed_unless_room_is_short() {
-        let (mut store, mut earlier) = (Store::new(MemoryStore::default()), Earlier::default());
+        let mut store = Store::new(MemoryStore::default());
+        let mut earlier = Earlier::default();
         let mut claims = Vec::new();
         for _ in 0..4 {
             claims.push(store.claim.clone());

@@ -113,7 +113,8 @@ impl<R: StateReader> Applier<R> {
     /// Visits the whole index, but no value. Older versions of keys are left to the regular comparison of
     /// keys.
     fn hash_content(&self) -> RunningHash {
-        let (mut hash, mut key) = (RunningHash::default(), Vec::new());
+        let mut hash = RunningHash::default();
+        let mut key = Vec::new();
         hash.encoded(&(self.store.revision, self.store.compact_revision.0.max(0)));
         hash.encoded(&(self.configuration.as_deref(), &self.alarms));
         for record in self.store.index.records() {

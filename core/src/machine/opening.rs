@@ -23,7 +23,9 @@ pub(super) fn open_store<R: StateReader>(
     let (mut index_log, index, size) = IndexLog::load(&reader, tables.checkpoint, revisions)?;
     let leases = LeaseTable::of(tables::read_leases(&reader)?);
     let mut store = Store::new(reader);
-    (store.index, store.size, store.leases) = (index, size, leases);
+    store.index = index;
+    store.size = size;
+    store.leases = leases;
     (store.revision, store.imported_through) = revisions;
     store.compact_revision = tables.compact_revision;
     index_log.note_removed(store.compact(tables.compact_revision, usize::MAX, u64::MAX));

@@ -24,7 +24,8 @@ impl<R: StateReader> View<R> {
         large_bytes: usize,
     ) -> Result<Vec<Option<EncodedKeyValue>>, RequestError> {
         self.check_not_diverged()?;
-        let (mut found, mut sum) = (Vec::<Option<Found<'_>>>::new(), 0_usize);
+        let mut found = Vec::<Option<Found<'_>>>::new();
+        let mut sum = 0_usize;
         for changes in events.chunk_by(|one, next| one.id.main == next.id.main) {
             let first = found.len();
             found.extend(changes.iter().map(|event| self.find_before(event)));

@@ -67,7 +67,8 @@ impl<R: StateReader> Machine<R> {
             machine = Self::open_unchecked(settings, reader)?;
             machine.step(MachineInput::Apply(entries[..applied].into()), &mut Vec::new());
         }
-        let (store, mut lost) = (&machine.applier.store, Vec::new());
+        let store = &machine.applier.store;
+        let mut lost = Vec::new();
         for (record, version) in store.index.records().filter_map(|record| Some((record, record.live()?))) {
             match store.row(record, &version) {
                 Ok(_) => {}

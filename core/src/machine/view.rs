@@ -633,7 +633,8 @@ impl<R: StateReader> View<R> {
     /// # Errors
     /// [`RequestError::TooLarge`] with the first bound that the command exceeds.
     pub fn check_sizes(&self, command: &Command) -> Result<[u64; 2], RequestError> {
-        let (mut kept, mut compared) = (0, 0);
+        let mut kept = 0;
+        let mut compared = 0;
         match command {
             Command::Auth(AuthChange::AddUser { name, .. } | AuthChange::AddRole { name }) => {
                 SizeLimit::NAME.check(name.len() as u64)?;

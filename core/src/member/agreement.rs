@@ -219,7 +219,8 @@ impl Agreement {
     pub fn restart(&mut self, now: Monotonic) {
         self.digests.remove(&self.member);
         self.diverged.clear();
-        (self.was_disputed, self.unreadable) = (false, None);
+        self.was_disputed = false;
+        self.unreadable = None;
         self.repeat_at = now + self.limits.repeat;
     }
 }
@@ -291,7 +292,8 @@ mod tests {
     fn disputed_state_is_not_sent_without_a_quorum() {
         let three = configuration(&[1, 2, 3], &[4]);
         let mut agreement = Agreement::new(OWN, AgreementLimits::default(), Monotonic::default());
-        let (old, new) = (DigestOf::Log(LogIndex(7)), DigestOf::Log(LogIndex(8)));
+        let old = DigestOf::Log(LogIndex(7));
+        let new = DigestOf::Log(LogIndex(8));
         let mut hear = |member, of, digest| {
             agreement.add(MemberId(member), of, digest, &three);
             agreement.disputed(&three)

@@ -177,7 +177,8 @@ impl DiskGuard {
         self.excess_bytes -= self.excess_bytes.div_ceil(EXCESS_MEASUREMENTS);
         self.rejected.take_if(|(_, offered)| now.since(*offered) >= OFFER_TIME);
         if !self.is_critical() {
-            (self.last_puts_bytes, self.stays_behind) = (None, false);
+            self.last_puts_bytes = None;
+            self.stays_behind = false;
         }
     }
 
@@ -319,7 +320,8 @@ impl DiskGuard {
         let needed_bytes = bytes.saturating_add(self.excess_bytes);
         let fits = self.admitted == Some((id, bytes)) || needed_bytes < self.snapshot_room_bytes();
         if fits {
-            (self.admitted, self.rejected) = (Some((id, bytes)), None);
+            self.admitted = Some((id, bytes));
+            self.rejected = None;
         } else {
             self.rejected = Some((needed_bytes.saturating_add(self.space.state.least_reserve()), now));
         }
@@ -401,7 +403,8 @@ mod tests {
             guard.admits_puts(true, || 100 << 20);
             (guard.judge(0), guard.shortage().filter(|of| of.is_memory).map(|of| of.kind))
         });
-        let (near, low) = ((Room::Enough, Some(NearReserve)), (Room::Low, Some(BelowReserve)));
+        let near = (Room::Enough, Some(NearReserve));
+        let low = (Room::Low, Some(BelowReserve));
         assert_eq!(steps, [(Room::Enough, None), near, low, low, near, (Room::Full, Some(StaysBehind))]);
     }
 
@@ -414,7 +417,8 @@ mod tests {
 
     #[test]
     fn either_disk_can_be_low() {
-        let (roomy, full) = (disk(LARGE, LARGE), disk(600, 199));
+        let roomy = disk(LARGE, LARGE);
+        let full = disk(600, 199);
         for space in [DiskSpace { state: roomy, wal: full }, DiskSpace { state: full, wal: roomy }] {
             assert_eq!(space.headroom(0, 0), Headroom { free_bytes: 199 * MIB, reserve_bytes: 200 * MIB });
         }

@@ -113,7 +113,8 @@ impl LogHalf {
         leases: impl IntoIterator<Item = (LeaseId, Lease)>,
         now: Now,
     ) -> Self {
-        let (member, incarnation) = (consensus.member, consensus.incarnation);
+        let member = consensus.member;
+        let incarnation = consensus.incarnation;
         let fresh_to = recovered.holds_only_bootstrap().then(|| recovered.planner.end().index);
         Self {
             leases: Leases::new(settings.leases, leases),
@@ -618,7 +619,8 @@ impl LogHalf {
     ) {
         self.on_role_for_leases(now, (role == Role::Leader).then_some(term));
         out.push(LogEffect::Event(MemberEvent::RoleChanged { term, role, leader }));
-        (self.disk_alarm, self.disk.stays_behind) = (DiskAlarm::default(), false);
+        self.disk_alarm = DiskAlarm::default();
+        self.disk.stays_behind = false;
         let Some(leader) = leader else { return };
         let own = self.member;
         self.transfers.retain(|transfer| {

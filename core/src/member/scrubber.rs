@@ -81,7 +81,8 @@ impl<R: StateReader> Scrubber<R> {
             }
         };
         let digest = walk.digest();
-        (self.walk, self.failed) = (None, None);
+        self.walk = None;
+        self.failed = None;
         Ok(Some((DigestOf::Keys { revision: hash.hash_revision, compacted: hash.compact_revision }, digest)))
     }
 
@@ -93,6 +94,8 @@ impl<R: StateReader> Scrubber<R> {
 
     /// Stops reading the previous state.
     pub fn restart(&mut self) {
-        (self.walk, self.failed, self.asked) = (None, None, None);
+        self.walk = None;
+        self.failed = None;
+        self.asked = None;
     }
 }

@@ -269,7 +269,8 @@ impl<R: StateReader> StateHalf<R> {
                 self.committed.push_front(rest.into());
             }
         }
-        let (first, is_large) = (out.len(), self.unreported_bytes >= self.batch_limits.report_bytes);
+        let first = out.len();
+        let is_large = self.unreported_bytes >= self.batch_limits.report_bytes;
         self.compare_digests(now.monotonic, out);
         self.sweep_when_due(now.monotonic);
         self.machine.flush(&mut self.effects);
@@ -510,7 +511,8 @@ impl<R: StateReader> StateHalf<R> {
                 && let Some((later, more, reached)) = next()
             {
                 batch.absorb(more);
-                (number, applied) = (later, reached);
+                number = later;
+                applied = reached;
             }
             self.sync.row_bytes += batch.bytes;
             self.unsynced.push_back((number, applied.index));
@@ -572,8 +574,8 @@ impl<R: StateReader> StateHalf<R> {
     }
 
     fn report_feature_level(&mut self, out: &mut Vec<StateEffect<R>>) {
-        let (cluster, due) =
-            (self.machine.view().feature_levels().cluster(), self.machine.due_announcement());
+        let cluster = self.machine.view().feature_levels().cluster();
+        let due = self.machine.due_announcement();
         if self.reported_level != (cluster, due) {
             self.reported_level = (cluster, due);
             out.push(StateEffect::Log(ToLogHalf::FeatureLevel { cluster, due }));

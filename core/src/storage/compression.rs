@@ -154,7 +154,8 @@ mod tests {
             let tagged = compress(&plain).unwrap();
             assert!(tagged.len() < length / 10);
             for tagged in [tagged, tag_plain(&plain)] {
-                let (value, mut out) = (Value::of_tagged(&tagged).unwrap(), b"ab".to_vec());
+                let value = Value::of_tagged(&tagged).unwrap();
+                let mut out = b"ab".to_vec();
                 assert_eq!((value.len(), value.checksum()), (length, crc32c::crc32c(&plain)));
                 assert!(value.append_to(&mut out).is_some() && out[..2] == *b"ab" && out[2..] == plain);
             }
@@ -170,7 +171,8 @@ mod tests {
 
     #[test]
     fn a_sample_recognises_most_random_values_but_no_half_empty_records() {
-        let (mut random, mut missed) = (ChaCha20Rng::seed_from_u64(1), 0);
+        let mut random = ChaCha20Rng::seed_from_u64(1);
+        let mut missed = 0;
         let lengths = COMPRESSED_FROM_BYTES..SAMPLED_VALUE_BYTES_MAX + 1;
         for length in lengths.clone() {
             let mut value = alloc::vec![0; length];

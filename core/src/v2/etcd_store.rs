@@ -57,8 +57,8 @@ impl EtcdStore {
 
     /// Deletes the nodes that have expired at this time.
     pub fn expire(&mut self, at: WallMs) -> NodeChanges {
-        let (mut batch, request) =
-            (WriteBatch::default(), Request { path: NodePath::default(), change: Change::Expire });
+        let mut batch = WriteBatch::default();
+        let request = Request { path: NodePath::default(), change: Change::Expire };
         while self.0.next_expiry().is_some_and(|next| next <= at) {
             // An expiry is never rejected.
             let _ = self.0.apply(at, 0, &request, &mut batch);

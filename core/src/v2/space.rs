@@ -248,7 +248,8 @@ impl SpaceWriter {
 
     /// A tree without events. `index` is that of the last change.
     pub(crate) fn imported(index: u64, nodes: &NodeChanges) -> Self {
-        let (mut tree, mut batch) = (Self::default(), WriteBatch::default());
+        let mut tree = Self::default();
+        let mut batch = WriteBatch::default();
         tree.import(nodes, &mut batch);
         tree.import_index(index, &mut batch);
         tree
@@ -336,7 +337,8 @@ impl SpaceWriter {
     }
 
     fn carry_out(&mut self, request: &Request, batch: &mut WriteBatch) -> Result<Option<Arc<Event>>, Error> {
-        let (path, before) = (&request.path, self.space.index);
+        let path = &request.path;
+        let before = self.space.index;
         let done = match &request.change {
             Change::Write(write) => self.write(path, write, batch).map(Some),
             Change::Delete(delete) => self.delete(path, delete, batch).map(Some),

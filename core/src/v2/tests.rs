@@ -375,7 +375,8 @@ fn the_history_keeps_a_thousand_events_and_reports_older_ones_as_cleared() {
 #[test]
 fn a_watcher_of_a_quiet_node_survives_any_number_of_other_changes() {
     let mut world = World::new();
-    let (point, mut from) = (WatchPoint { path: path("/quiet"), recursive: false }, 4);
+    let point = WatchPoint { path: path("/quiet"), recursive: false };
+    let mut from = 4;
     for _ in 0..2 * HISTORY_EVENTS {
         world.set("/busy", "").unwrap();
         assert_eq!(world.writer.space().next_event(&point, &mut from, FRESH), Ok(None));

@@ -476,7 +476,8 @@ impl Planner {
             Record::Truncate { from } => self.log.truncate(*from),
             Record::Install { last, state } => {
                 self.log.reset(*last);
-                (self.state.state, self.state.commit) = (*state, self.state.commit.max(last.index));
+                self.state.state = *state;
+                self.state.commit = self.state.commit.max(last.index);
             }
             Record::State(state) => self.state.state = *state,
             Record::Lineage(lineage) => self.state.lineage = Some(*lineage),

@@ -224,7 +224,8 @@ impl Recovery {
         let end = self.log.end();
         let before = self.applied.clamp(self.log.base().index, end.index);
         let before = LogId { term: self.log.term(before).unwrap_or_default(), index: before };
-        let (state, base) = (self.state, self.log.base());
+        let state = self.state;
+        let base = self.log.base();
         let planner = Planner::resume(InitialState {
             settings: self.settings,
             cipher: self.cipher,
@@ -329,7 +330,8 @@ impl Recovery {
             }
             Some(known) if *known != identity => {
                 // The votes and entries in another member's segment are not this member's promises.
-                let (theirs, ours) = (&identity, known);
+                let theirs = &identity;
+                let ours = known;
                 let what = format!(
                     "the segment belongs to member {} of cluster {}, but earlier segments belong to member \
                      {} of cluster {}",
@@ -376,7 +378,8 @@ impl Recovery {
                 }
                 self.log.reset(last);
                 self.entries.clear();
-                (self.state.state, self.state.commit) = (state, self.state.commit.max(last.index));
+                self.state.state = state;
+                self.state.commit = self.state.commit.max(last.index);
             }
             Record::Truncate { from } => {
                 self.log.truncate(from);

@@ -185,7 +185,8 @@ impl<H: History> WatchHub<H> {
     /// Cancels watches whose callers may no longer read all of their ranges, before sending any event of the
     /// newest view.
     fn cancel_forbidden(&mut self, out: &mut Outlet<'_>) {
-        let (revision, mut forbidden) = (self.view.revision(), Vec::new());
+        let revision = self.view.revision();
+        let mut forbidden = Vec::new();
         for (id, stream) in &self.streams {
             for (watch, watcher) in &stream.watches {
                 if let Err(error) =
@@ -621,7 +622,8 @@ impl<H: History> WatchHub<H> {
         out: &mut Outlet<'_>,
     ) -> Result<Delivered, RequestError> {
         let store_revision = if is_history { self.view.revision() } else { revision };
-        let (claim, mut victims) = (self.view.claim(), Vec::new());
+        let claim = self.view.claim();
+        let mut victims = Vec::new();
         for (members, fragments) in measure(&*self.view, group, revision, self.limits.fragment_bytes)? {
             for ((id, watch), _) in members.iter().filter(|(_, next_revision)| *next_revision <= revision) {
                 let stream = self.streams.get_mut(&id).expect("the stream of a member");
@@ -722,7 +724,8 @@ impl<H: History> WatchHub<H> {
     /// Checks that every watch is in exactly the group or state that it claims.
     fn check_sync_states(&self) {
         let mut count = (0, 0, 0);
-        let (mut long_key_bytes, mut ticks) = (0, 0);
+        let mut long_key_bytes = 0;
+        let mut ticks = 0;
         for (id, stream) in &self.streams {
             assert!(stream.watches.len() <= self.limits.stream_watches, "a stream with too many watches");
             assert!(stream.victims.is_empty() || stream.undrained_bytes > 0, "victims on a drained stream");

@@ -102,7 +102,8 @@ impl<T> IntervalMap<T> {
 
 fn check<T>(tree: &Tree<T>) {
     let Some(node) = tree else { return };
-    let (left, right) = (height(&node.left), height(&node.right));
+    let left = height(&node.left);
+    let right = height(&node.right);
     assert!(left.abs_diff(right) <= 1, "children of height {left} and {right}");
     assert_eq!(node.height, 1 + left.max(right), "a wrong height");
     let below = [&node.left, &node.right].into_iter().flatten().map(|child| &child.farthest);
@@ -200,7 +201,8 @@ fn refresh<T>(node: &mut Node<T>) {
 }
 
 fn balance<T>(mut node: Box<Node<T>>) -> Box<Node<T>> {
-    let (left, right) = (height(&node.left), height(&node.right));
+    let left = height(&node.left);
+    let right = height(&node.right);
     if left > right + 1 {
         node.left = node
             .left

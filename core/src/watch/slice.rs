@@ -32,14 +32,17 @@ impl Slice {
         after: Revision,
         large_bytes: usize,
     ) -> Result<(Vec<Event>, bool), RequestError> {
-        let (mut events, mut bytes) = (Vec::<Event>::new(), 0);
-        let (mut revision_at, mut revision_bytes) = (0, 0);
+        let mut events = Vec::<Event>::new();
+        let mut bytes = 0;
+        let mut revision_at = 0;
+        let mut revision_bytes = 0;
         history.scan(first_of(after.next()), &mut |event| {
             if events.last().is_some_and(|last| last.id.main != event.id.main) {
                 if events.len() >= self.events || bytes >= self.bytes {
                     return ControlFlow::Break(());
                 }
-                (revision_at, revision_bytes) = (events.len(), 0);
+                revision_at = events.len();
+                revision_bytes = 0;
             }
             bytes += event.kv.plain_bytes();
             revision_bytes += event.kv.plain_bytes() + EVENT_OVERHEAD_BYTES;

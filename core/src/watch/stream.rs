@@ -169,7 +169,8 @@ impl Stream {
             };
             let last = pieces.len() - 1;
             for (piece, events) in pieces.iter().enumerate() {
-                let (fragment, events) = (piece < last, events.clone());
+                let fragment = piece < last;
+                let events = events.clone();
                 let response = WatchResponse {
                     revision,
                     store_revision,
@@ -195,8 +196,8 @@ impl Stream {
         self.note_events(head.watch, head.revision);
         let Watcher { interest, fragment, .. } = &self.watches[&head.watch];
         let whole = fragments.iter().copied().reduce(Span::join).filter(|_| !fragment);
-        let (spans, interest) =
-            (if whole.is_some() { whole.as_slice() } else { fragments }, interest.clone());
+        let spans = if whole.is_some() { whole.as_slice() } else { fragments };
+        let interest = interest.clone();
         for (number, span) in spans.iter().enumerate() {
             let unread = Some(UnreadEvents::new(interest.clone(), *span, claim.clone()));
             self.emit(id, WatchResponse { fragment: number + 1 < spans.len(), unread, ..head.clone() }, out);

@@ -40,7 +40,8 @@ pub(super) struct Span {
 impl Span {
     fn of(event: &Event, previous_bytes: Option<u32>) -> Self {
         let lengths = (event.kv.plain_bytes(), previous_bytes.map(|bytes| bytes as usize));
-        let (bytes, counted_bytes) = (encoded_bytes(event.kind, lengths), WatchEvent::counted_bytes(lengths));
+        let bytes = encoded_bytes(event.kind, lengths);
+        let counted_bytes = WatchEvent::counted_bytes(lengths);
         Self {
             first: event.id,
             bytes,
@@ -82,7 +83,8 @@ pub(super) fn measure<'a>(
     fragment_bytes: usize,
 ) -> Result<Vec<Measured<'a>>, RequestError> {
     let mut sets = BTreeMap::<(u64, Needs), Measured<'a>>::new();
-    let (mut next, mut has_gap) = (first_of(revision), false);
+    let mut next = first_of(revision);
+    let mut has_gap = false;
     history.scan(next, &mut |event| {
         if event.id != next {
             has_gap = event.id.main == revision;
@@ -147,13 +149,17 @@ impl UnreadEvents {
         // If a message had another length than announced, the client would misread everything after it.
         let differs = || ReadFailed::Damaged("the events of a revision differ from their size".into());
         let Self { interest, rest, .. } = self;
-        let (mut wanted, mut found, mut visited) = (Vec::new(), Vec::new(), 0);
-        let (mut wanted_bytes, mut work_bytes) = (0, 0);
+        let mut wanted = Vec::new();
+        let mut found = Vec::new();
+        let mut visited = 0;
+        let mut wanted_bytes = 0;
+        let mut work_bytes = 0;
         let scanned = store.events(rest.first, |event| {
             if event.id != rest.first {
                 return ControlFlow::Break(());
             }
-            (rest.first, visited) = (after(event.id), visited + 1);
+            rest.first = after(event.id);
+            visited = visited + 1;
             work_bytes += event.kv.plain_bytes() as u64;
             if interest.wants(&event) {
                 let previous = rest.has_previous.then(|| store.find_previous(&event)).flatten();
@@ -174,7 +180,8 @@ impl UnreadEvents {
         meter.spend(work_bytes.max(wanted_bytes)).await;
         let mut previous = store.rows(&found)?.into_iter();
         let event = |(event, has_previous): (Event, bool)| {
-            let (kv, prev_kv) = (event.kv.into_plain()?, has_previous.then(|| previous.next()).flatten());
+            let kv = event.kv.into_plain()?;
+            let prev_kv = has_previous.then(|| previous.next()).flatten();
             Some(WatchEvent { kind: event.kind, kv, prev_kv })
         };
         wanted.into_iter().map(event).collect::<Option<_>>().ok_or_else(differs)

@@ -343,9 +343,12 @@ pub(super) struct ChunkLimits {
 
 /// Groups events into responses. Each event comes with its revision.
 pub(super) fn chunks(events: Vec<(Revision, WatchEvent)>, limits: ChunkLimits) -> Vec<EventChunk> {
-    let (mut chunks, mut rest) = (Vec::new(), events.into_iter());
+    let mut chunks = Vec::new();
+    let mut rest = events.into_iter();
     while let [(first, _), ..] = *rest.as_slice() {
-        let (mut count, mut bytes, mut last) = (0, 0, first);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut last = first;
         // A client resumes after the revision of its last event. If its connection broke inside a revision,
         // it would lose the rest of that transaction (etcd's guarantee "atomic").
         let revisions = rest.as_slice().chunk_by(|a, b| a.0 == b.0);
@@ -354,7 +357,8 @@ pub(super) fn chunks(events: Vec<(Revision, WatchEvent)>, limits: ChunkLimits) -
             if count > 0 && bytes > limits.bytes {
                 break;
             }
-            (count, last) = (count + revision.len(), revision[0].0);
+            count = count + revision.len();
+            last = revision[0].0;
         }
         let events = rest.by_ref().take(count).map(|(_, event)| event).collect();
         chunks.push(EventChunk { first, last, events, fragments: Vec::new() });

@@ -147,7 +147,8 @@ impl SimDisk {
 
     /// The power fails and returns. A random part of the unsynced data is lost.
     pub fn crash(&mut self, rng: &mut impl RngCore) -> Damage {
-        (self.full, self.failing_sync) = (false, false);
+        self.full = false;
+        self.failing_sync = false;
         let mut damage = Damage::default();
         let mut names = self.durable_names.clone();
         for change in core::mem::take(&mut self.pending) {
@@ -219,7 +220,9 @@ impl SimDisk {
             1 if limit > 0 => below(rng, limit),
             _ => pick(rng, &written)? + below(rng, SECTOR as u64),
         };
-        let (sector, byte, bit) = (offset / SECTOR as u64, offset as usize % SECTOR, below(rng, 8));
+        let sector = offset / SECTOR as u64;
+        let byte = offset as usize % SECTOR;
+        let bit = below(rng, 8);
         let durable = file.durable.entry(sector).or_insert(ZEROS);
         let before = durable[byte];
         durable[byte] ^= 1 << bit;

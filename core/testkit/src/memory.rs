@@ -214,7 +214,8 @@ impl Rows {
     }
 
     fn delete(&mut self, table: Table, key: &Bytes) {
-        let (chunks, number) = (Arc::make_mut(&mut self.tables[table as usize]), chunk_of(table, key));
+        let chunks = Arc::make_mut(&mut self.tables[table as usize]);
+        let number = chunk_of(table, key);
         let Some(chunk) = chunks.get_mut(&number) else { return };
         let Ok(at) = position(chunk, key) else { return };
         let removed = Arc::make_mut(chunk).remove(at);
@@ -340,7 +341,8 @@ mod tests {
 
     #[test]
     fn store_matches_a_map_and_snapshots_do_not_change() {
-        let (mut store, mut model) = (MemoryStore::default(), Model::new());
+        let mut store = MemoryStore::default();
+        let mut model = Model::new();
         let mut snapshots = Vec::new();
         for step in 0_i64..60 {
             let mut batch = WriteBatch::default();
@@ -385,7 +387,8 @@ mod tests {
     }
 
     fn of_six() -> MemoryStore {
-        let (mut store, mut batch) = (MemoryStore::default(), WriteBatch::default());
+        let mut store = MemoryStore::default();
+        let mut batch = WriteBatch::default();
         (3..9).for_each(|main| batch.put(Table::Revisions, recent(main, 0), Bytes::new()));
         store.write(&batch);
         store

@@ -32,7 +32,8 @@ fn append_payload(log: &mut Recovered, payload: Payload) {
     let entry = Entry { id: LogId { term: Term(2), index: log.planner.end().index.next() }, payload };
     log.planner.append(&Record::HardState { term: Term(2), vote: None });
     log.planner.append(&Record::Entry(entry.clone()));
-    (log.term, log.entries) = (Term(2), [&log.entries[..], &[entry]].concat());
+    log.term = Term(2);
+    log.entries = [&log.entries[..], &[entry]].concat();
 }
 
 fn apply(log: &Recovered, state: &mut Machine<MemoryStore>) {

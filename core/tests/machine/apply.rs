@@ -276,7 +276,8 @@ fn ignore_value_after_a_delete_in_the_same_txn_puts_an_empty_value() {
 
 #[test]
 fn a_new_machine_equals_a_new_model() {
-    let (member, model) = (Member::new(1), Model::default());
+    let member = Member::new(1);
+    let model = Model::default();
     let view = member.machine.view();
     assert_eq!(
         (view.revision().0, view.compact_revision().0, view.key_count()),

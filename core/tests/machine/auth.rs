@@ -59,7 +59,8 @@ pub(crate) fn guarded() -> (Member, Caller, Caller) {
     for step in changes {
         change(&mut member, Caller::Anonymous, step).expect("authentication is not enabled yet");
     }
-    let (root, alice) = (caller(&member, "root"), caller(&member, "alice"));
+    let root = caller(&member, "root");
+    let alice = caller(&member, "alice");
     (member, root, alice)
 }
 
@@ -201,7 +202,8 @@ fn users_and_roles_survive_a_restart() {
         .unwrap();
     member.persist();
     let again = Machine::open(settings(limits(10)), member.store.clone()).unwrap().view();
-    let (before, after) = (member.machine.view(), again.auth());
+    let before = member.machine.view();
+    let after = again.auth();
     assert!(after.users().eq(before.auth().users()) && after.roles().eq(before.auth().roles()));
     assert_eq!(
         (after.is_enabled(), after.revision(), &after.token_key()[..]),

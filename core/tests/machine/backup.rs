@@ -201,7 +201,8 @@ fn a_restored_member_returns_the_saved_data() {
 fn users_roles_leases_and_alarms_are_restored() {
     let (member, restored) =
         (member(), restore(&save(&member().machine.view(), 1_000), &destination()).expect("a valid file"));
-    let (before, after) = (member.machine.view(), restored.view());
+    let before = member.machine.view();
+    let after = restored.view();
     assert_eq!(after.alarms(), before.alarms());
     assert_eq!((after.auth().is_enabled(), after.auth().revision()), (true, before.auth().revision()));
     assert!(after.auth().token_key().is_empty());
@@ -291,7 +292,8 @@ fn a_compaction_after_the_snapshot_takes_effect_at_the_end() {
         store.write(&batch);
         Ok(())
     };
-    let (state, to) = (EtcdState::read(&database).expect("a valid state"), destination());
+    let state = EtcdState::read(&database).expect("a valid state");
+    let to = destination();
     let mut importer = Importer::begin(&state, &to, Revision(i64::MAX));
     importer.take_all(&database, &mut write).expect("valid rows");
     importer.flush(&mut write).expect("a store in memory");

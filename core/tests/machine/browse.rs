@@ -33,8 +33,9 @@ fn compact(member: &mut Member, revision: Revision) {
 /// All pages of a folder: keys by their names, and folders with their numbers of keys.
 fn children(member: &Member, caller: Caller, prefix: &'static str, separator: Option<u8>) -> Vec<String> {
     let view = member.machine.view();
-    let (scope, mut next, mut all) =
-        (view.scope(caller, prefix.into()).unwrap(), Some(Bytes::new()), Vec::new());
+    let scope = view.scope(caller, prefix.into()).unwrap();
+    let mut next = Some(Bytes::new());
+    let mut all = Vec::new();
     while let Some(from) = next {
         let page = view.folder(&scope, separator, from);
         assert!(page.children.len() <= PAGE_ENTRIES_MAX);
@@ -69,7 +70,8 @@ fn search(
     in_values: bool,
     mut between: impl FnMut(&mut Member),
 ) -> BTreeSet<Bytes> {
-    let (mut found, mut cursor) = (BTreeSet::new(), None);
+    let mut found = BTreeSet::new();
+    let mut cursor = None;
     loop {
         let (keys, next) = search_slice(member, caller, text, in_values, cursor).unwrap();
         found.extend(keys);
@@ -106,7 +108,8 @@ fn slices_of_an_earlier_folder_are_bounded_and_miss_nothing() {
     write(&mut member, ANYONE, named(&["later"]));
     let view = member.machine.view();
     let scope = view.scope(ANYONE, Bytes::new()).unwrap();
-    let (mut next, mut slices) = (Some(Bytes::new()), Vec::new());
+    let mut next = Some(Bytes::new());
+    let mut slices = Vec::new();
     while let Some(from) = next {
         let slice = view.past(&scope, past, Some(b'/'), from).unwrap();
         slices.push((slice.children.len(), slice.children.iter().map(|child| child.size.keys).sum::<u64>()));
@@ -138,7 +141,8 @@ fn a_user_neither_sees_nor_counts_nor_finds_keys_without_permission() {
     for (text, in_values, expected) in [("value", true, &["a/1", "a/2", "b"][..]), ("secret", false, &[])] {
         assert_eq!(Vec::from_iter(search(&mut member, alice, text, in_values, |_| {})), expected);
     }
-    let (view, denied) = (member.machine.view(), Some(RequestError::Auth(AuthError::PermissionDenied)));
+    let view = member.machine.view();
+    let denied = Some(RequestError::Auth(AuthError::PermissionDenied));
     assert_eq!(view.scope(alice, "b/".into()).err(), denied);
     assert_eq!(view.history(alice, &"c".into(), view.revision()).err(), denied);
     assert_eq!(view.scope(ANYONE, Bytes::new()).err(), Some(AuthError::UserNameEmpty.into()));
@@ -150,7 +154,8 @@ fn a_user_neither_sees_nor_counts_nor_finds_keys_without_permission() {
 #[test]
 fn a_search_finds_the_keys_of_its_revision_while_keys_change_and_rows_move() {
     for (seed, rewrites) in seeds(6).zip([0, 0, 0, 0, 2_500, 2_500]) {
-        let (mut member, mut random) = (Member::new(40), ChaCha8Rng::seed_from_u64(seed));
+        let mut member = Member::new(40);
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut draw = move |below: u32| random.next_u32() % below;
         write(
             &mut member,
@@ -211,7 +216,8 @@ fn a_slice_without_a_match_ends_after_bounded_work() {
 #[test]
 fn a_history_has_the_readable_versions_before_and_after_the_rows_are_compacted() {
     let mut member = Member::new(10);
-    let (set, remove) = (Command::Put(put("a", "1")), Command::DeleteRange(delete("a")));
+    let set = Command::Put(put("a", "1"));
+    let remove = Command::DeleteRange(delete("a"));
     for command in [&set, &set, &Command::Put(put("b", "1")), &remove, &Command::Put(put("b", "2")), &set] {
         member.apply(command).unwrap();
     }

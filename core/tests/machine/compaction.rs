@@ -26,7 +26,8 @@ fn rows_are_deleted_only_after_their_compaction_is_synced() {
         member.apply(&Command::Put(put("a", &value.to_string()))).unwrap();
     }
     member.persist();
-    let (before, size) = (member.persisted, member.machine.view().size_bytes());
+    let before = member.persisted;
+    let size = member.machine.view().size_bytes();
     let revision = compact(&mut member);
     assert!(member.persist().iter().any(|effect| matches!(effect, MachineEffect::SyncState)));
     member.step(MachineInput::Synced(before));

@@ -7,12 +7,14 @@ use quorate_core::types::{KeyRange, Revision};
 
 #[test]
 fn a_long_sort_in_a_write_is_deferred_and_sees_its_place() {
-    let (mut member, value) = (Member::new(10), "v".repeat(1 << 20));
+    let mut member = Member::new(10);
+    let value = "v".repeat(1 << 20);
     for key in ["a", "b", "c"] {
         member.apply(&Command::Put(put(key, &value))).unwrap();
     }
     let range = KeyRange { key: "a".into(), end: "z".into() };
-    let (sort_target, sort_order) = (SortTarget::Value, SortOrder::Descend);
+    let sort_target = SortTarget::Value;
+    let sort_order = SortOrder::Descend;
     let top = Op::Range(Range { range, limit: 2, sort_target, sort_order, ..Range::default() });
     let success = vec![top.clone(), Op::Put(put("d", "w")), top.clone(), Op::DeleteRange(delete("a")), top];
     let reply = member.apply(&Command::Txn(Txn { success, ..Txn::default() })).unwrap();

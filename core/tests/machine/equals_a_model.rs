@@ -474,7 +474,8 @@ impl World {
         for (begun, whole) in std::mem::take(&mut self.begun) {
             let mut begun = at_once(self.view.resume(begun, Meter::new(500, 0))).unwrap();
             let filled = begun.fill(&mut |mut unread| {
-                let (mut kvs, bytes) = (Vec::new(), unread.bytes() / self.chance().pick([1, 3, 40]));
+                let mut kvs = Vec::new();
+                let bytes = unread.bytes() / self.chance().pick([1, 3, 40]);
                 while unread.bytes() > 0 {
                     kvs.extend(at_once(self.view.read_chunk(&mut unread, bytes, &mut Meter::new(500, 0)))?);
                 }

@@ -74,7 +74,8 @@ fn only_members_with_the_content_of_a_quorum_continue() {
     for differs_at in 1..commands.len() {
         let mut others = commands.clone();
         others[differs_at] = Command::Auth(AuthChange::AddRole { name: "other".into() });
-        let (mut right, mut wrong) = (imported(&commands, 0), imported(&others, 0));
+        let mut right = imported(&commands, 0);
+        let mut wrong = imported(&others, 0);
         let reports = [report(&wrong, VOTERS[0]), report(&right, VOTERS[1]), report(&right, VOTERS[2])];
         for (number, command) in reports.iter().enumerate() {
             right.apply(command).unwrap();

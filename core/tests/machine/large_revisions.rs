@@ -42,7 +42,8 @@ fn compact(member: &mut Member, revision: i64) {
 /// Everything that clients, backups and other members see of the history. The export pauses after each change.
 fn seen(view: &View<MemoryStore>) -> impl PartialEq + use<> {
     let events = view.events(Revision(view.compact_revision().0.max(2) - 1), usize::MAX, usize::MAX).unwrap();
-    let (mut exported, mut next) = (Vec::new(), Some(RevisionId::default()));
+    let mut exported = Vec::new();
+    let mut next = Some(RevisionId::default());
     while let Some(from) = next {
         let visit = |id, is_tombstone, kv: &[u8]| {
             exported.push((id, is_tombstone, kv.to_vec()));
@@ -55,7 +56,8 @@ fn seen(view: &View<MemoryStore>) -> impl PartialEq + use<> {
 
 #[test]
 fn tombstones_in_pieces_look_like_others_through_restarts_and_compactions() {
-    let (mut alone, mut pieces) = (history(usize::MAX), history(1_000));
+    let mut alone = history(usize::MAX);
+    let mut pieces = history(1_000);
     assert!(seen(&alone.machine.view()) == seen(&pieces.machine.view()), "from memory");
     for member in [&mut alone, &mut pieces] {
         member.persist();
@@ -83,7 +85,8 @@ fn tombstones_in_pieces_look_like_others_through_restarts_and_compactions() {
 fn responses(member: &Member, large_bytes: usize, request: &WatchRequest) -> Vec<WatchResponse> {
     let limits =
         HubLimits { large_bytes, catch_up_revisions: 1, fragment_bytes: 20_000, ..HubLimits::default() };
-    let (mut hub, mut effects) = (Hub::new(limits, member.machine.view(), Now::default()), Vec::new());
+    let mut hub = Hub::new(limits, member.machine.view(), Now::default());
+    let mut effects = Vec::new();
     for input in [HubInput::Open(StreamId(1)), HubInput::Create(StreamId(1), request.clone())] {
         hub.step(Now::default(), input, &mut effects);
     }
@@ -95,7 +98,8 @@ fn responses(member: &Member, large_bytes: usize, request: &WatchRequest) -> Vec
 
 /// Whether the response is a fragment, its budget, and its events.
 fn read(view: &View<MemoryStore>, response: WatchResponse) -> (bool, usize, Vec<WatchEvent>) {
-    let (bytes, mut events) = (response.bytes(), response.events.to_vec());
+    let bytes = response.bytes();
+    let mut events = response.events.to_vec();
     if let Some(mut unread) = response.unread {
         let announced = unread.bytes();
         while unread.bytes() > 0 {
@@ -145,7 +149,8 @@ fn streams_that_nobody_reads_hold_no_more_than_the_budget_of_their_hub() {
     let mut member = Member::new(10);
     member.apply(&Command::Put(put("a", &"v".repeat(100_000)))).unwrap();
     let limits = HubLimits { hub_bytes: 1_000_000, ..HubLimits::default() };
-    let (mut hub, mut effects) = (Hub::new(limits, member.machine.view(), Now::default()), Vec::new());
+    let mut hub = Hub::new(limits, member.machine.view(), Now::default());
+    let mut effects = Vec::new();
     for stream in (0..100).map(StreamId) {
         let request = WatchRequest { range: all(), start_revision: Revision(2), ..WatchRequest::default() };
         hub.step(Now::default(), HubInput::Open(stream), &mut effects);
@@ -158,7 +163,8 @@ fn streams_that_nobody_reads_hold_no_more_than_the_budget_of_their_hub() {
 
 #[test]
 fn a_txn_whose_kept_values_have_grown_since_its_proposal_changes_nothing() {
-    let (mut member, value) = (Member::new(10), "v".repeat(33 << 20));
+    let mut member = Member::new(10);
+    let value = "v".repeat(33 << 20);
     let keep = |name| Op::Put(Put { ignore_value: true, ..put(name, "") });
     for name in ["a", "b"] {
         member.apply(&Command::Put(put(name, &value))).unwrap();

@@ -60,7 +60,8 @@ impl Member {
     }
 
     pub(crate) fn step(&mut self, input: MachineInput<MemoryStore>) -> Vec<Effect> {
-        let (mut out, is_entry) = (vec![], matches!(input, MachineInput::Apply(_)));
+        let mut out = vec![];
+        let is_entry = matches!(input, MachineInput::Apply(_));
         self.machine.step(input, &mut out);
         self.machine.flush(&mut out);
         // A check visits every version, so a long history gets fewer checks.
@@ -186,7 +187,8 @@ pub(crate) fn previous(
     key: &[u8],
     revision: i64,
 ) -> Result<Option<EncodedKeyValue>, RequestError> {
-    let (id, key) = (RevisionId { main: Revision(revision + 1), sub: 0 }, Bytes::copy_from_slice(key));
+    let id = RevisionId { main: Revision(revision + 1), sub: 0 };
+    let key = Bytes::copy_from_slice(key);
     let event = Event { id, kind: EventKind::Put, key, kv: EncodedKeyValue::default().into() };
     Ok(view.before(&[&event], usize::MAX, usize::MAX)?.remove(0))
 }

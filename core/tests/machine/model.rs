@@ -162,7 +162,8 @@ impl Model {
             }));
             for op in ops {
                 let Op::Txn(nested) = op else { continue };
-                let (left, right) = (duplicates(&nested.success)?, duplicates(&nested.failure)?);
+                let left = duplicates(&nested.success)?;
+                let right = duplicates(&nested.failure)?;
                 let below: BTreeSet<Bytes> = left.0.union(&right.0).cloned().collect();
                 if below.iter().any(|key| puts.contains(key) || deleted(&deletes, key)) {
                     return Err(RequestError::DuplicateKey);

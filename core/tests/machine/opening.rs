@@ -92,7 +92,8 @@ fn a_start_that_sorts_many_changes_keeps_the_versions_of_each_key_in_order() {
 
 #[test]
 fn a_store_with_a_row_after_its_revision_fails_the_check_but_can_be_read() {
-    let (mut store, mut batch) = (filled("v").store, WriteBatch::default());
+    let mut store = filled("v").store;
+    let mut batch = WriteBatch::default();
     batch.put(Table::Revisions, row_key(502), store.get(Table::Revisions, &row_key(501)).unwrap().unwrap());
     store.write(&batch);
     assert!(matches!(verify(&store, &mut |_| {}), Err(ReadFailed::Damaged(_))));
@@ -117,7 +118,8 @@ fn a_store_without_any_one_needed_row_is_not_opened() {
 
 #[test]
 fn rows_of_another_store_are_never_served() {
-    let (mut own, other) = (filled("v").store, filled("w").store);
+    let mut own = filled("v").store;
+    let other = filled("w").store;
     let copy = |own: &mut MemoryStore, key: &Bytes| {
         let mut batch = WriteBatch::default();
         batch.put(Table::Revisions, key.clone(), other.get(Table::Revisions, key).unwrap().unwrap());
@@ -138,7 +140,8 @@ fn rows_of_another_store_are_never_served() {
 
 #[test]
 fn long_values_are_stored_compressed_but_count_in_full() {
-    let (mut member, value) = (Member::new(10), "pod ".repeat(2_500));
+    let mut member = Member::new(10);
+    let value = "pod ".repeat(2_500);
     member.apply(&Command::Txn(then(vec![Op::Put(put("a", &value)), Op::Put(put("b", "short"))]))).unwrap();
     member.persist();
     assert!(member.store.bytes() < 1_000, "{} bytes", member.store.bytes());

@@ -85,7 +85,8 @@ fn a_txn_that_visits_too_many_keys_is_rejected() {
     assert_eq!(view.check_cost(&txn(most + 1)), Err(RequestError::TooManyKeys));
     assert_eq!(member.apply(&txn(most + 1)), Err(RequestError::TooManyKeys));
     let mut other = member_with_keys(100_000);
-    let (command, writes) = (txn(most + 1), Op::Put(put("w", "1")));
+    let command = txn(most + 1);
+    let writes = Op::Put(put("w", "1"));
     let Command::Txn(Txn { mut success, .. }) = command else { panic!() };
     success.push(writes);
     let command = Command::Txn(then(success));

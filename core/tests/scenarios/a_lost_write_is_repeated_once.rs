@@ -31,7 +31,8 @@ fn lost_writes_are_repeated_before_newer_ones() {
     for successor in [2, 3] {
         let mut world = led_by_1();
         world.crash(1);
-        let (first, second) = (world.request(2), world.request(2));
+        let first = world.request(2);
+        let second = world.request(2);
         world.step(2, ConsensusInput::PeerClosed(MemberId(1)));
         let third = world.request(2);
         world.elect(successor);
@@ -75,7 +76,8 @@ fn a_write_that_a_snapshot_may_contain_is_not_repeated() {
     world.cut(1, 2);
     let request = world.request(2);
     world.settle();
-    let (last, configuration) = (world.consensus(1).last(), world.configuration());
+    let last = world.consensus(1).last();
+    let configuration = world.configuration();
     let state = Installable { last, configuration, time: WallMs(0), state: StateNumber(1), replaces: false };
     world.step(2, ConsensusInput::Install(state));
     world.settle();

@@ -25,7 +25,8 @@ fn a_removed_leader_transfers_leadership() {
     let leads = |id: &u64| world.role(*id) == Role::Leader;
     assert_eq!([1, 2, 3].iter().filter(|id| leads(id)).count(), 1);
     assert_eq!(world.role(1), Role::Follower);
-    let (term, leader) = (world.term(2), if leads(&2) { 2 } else { 3 });
+    let term = world.term(2);
+    let leader = if leads(&2) { 2 } else { 3 };
     world.traced = false;
     world.run(5 * crate::world::ELECTION_TIMEOUT);
     assert_eq!((world.term(leader), world.role(leader)), (term, Role::Leader), "the leader must not change");

@@ -13,7 +13,8 @@ fn a_removed_member_that_does_not_know_it_disturbs_no_leader() {
     let removed = world.change(1, MembershipChange::Remove(MemberId(3)));
     world.settle();
     assert_eq!(world.occurrences(removed), 1);
-    let (term, leader) = (world.term(1), world.role(1));
+    let term = world.term(1);
+    let leader = world.role(1);
     world.traced = false;
     world.run(2 * ELECTION_TIMEOUT);
     world.heal();

@@ -43,8 +43,8 @@ fn run(seed: u64, tally: &mut Tally) {
         },
         ..Limits::default()
     };
-    let (pre_vote, advance_first_election) =
-        (!rng.next_u64().is_multiple_of(4), rng.next_u64().is_multiple_of(2));
+    let pre_vote = !rng.next_u64().is_multiple_of(4);
+    let advance_first_election = rng.next_u64().is_multiple_of(2);
     let options = Options {
         limits,
         pre_vote,

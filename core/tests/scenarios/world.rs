@@ -225,7 +225,8 @@ impl World {
             .unwrap_or_else(|| Planner::bootstrap(identity, entries, settings, seed));
         member.incarnation = recovered.incarnation;
         if recovered.state > member.state {
-            (member.state, member.synced) = (recovered.state, member.synced.max(recovered.base.index));
+            member.state = recovered.state;
+            member.synced = member.synced.max(recovered.base.index);
         }
         member.applied = member.synced;
         let mut rng_seed = [id as u8; 32];
@@ -733,7 +734,8 @@ impl World {
     fn happen(&mut self, event: Event) {
         match event {
             Event::Deliver(envelope) => {
-                let (from, to) = (envelope.from.0, envelope.to.0);
+                let from = envelope.from.0;
+                let to = envelope.to.0;
                 if !self.cut.contains(&(from, to))
                     && self.members.get(&to).is_some_and(|member| member.consensus.is_some())
                 {

@@ -167,7 +167,8 @@ fn mutants_page_names_existing_mutants_and_tests() {
 /// An alert links to the section with its name.
 #[test]
 fn every_alert_has_a_section_in_the_guide() {
-    let (rules, guide) = (document("packaging/examples/alerts.yaml"), document("docs/guides/alerts.md"));
+    let rules = document("packaging/examples/alerts.yaml");
+    let guide = document("docs/guides/alerts.md");
     let sections: BTreeSet<String> =
         prose(&guide).filter_map(|line| line.strip_prefix("### ")).map(anchor).collect();
     let rules: Vec<&str> = rules.split("- alert: ").skip(1).collect();
@@ -200,7 +201,8 @@ fn errors_and_flags_in_the_guide_to_limits_exist() {
     let mut wrong = Vec::new();
     for row in prose(&page).filter(|line| line.starts_with("| ")) {
         let mut cells = row.split(" | ");
-        let (error, limit) = (cells.next().unwrap_or(row), cells.next().unwrap_or(row));
+        let error = cells.next().unwrap_or(row);
+        let limit = cells.next().unwrap_or(row);
         wrong.extend(spans(error).filter(|text| !code.contains(text)).map(str::to_owned));
         wrong.extend(values(limit).into_iter().filter(|value| !complete.contains(value.as_str())));
     }

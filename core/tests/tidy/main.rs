@@ -26,7 +26,8 @@ struct Text {
 
 /// All files of the repository with this ending.
 fn files(ending: &str) -> Vec<Text> {
-    let (root, mut files) = (root(), Vec::new());
+    let root = root();
+    let mut files = Vec::new();
     let mut folders = vec![root.clone()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).expect("a folder of the repository") {

@@ -24,7 +24,9 @@ fn literals(code: TokenStream) -> Vec<(usize, String)> {
 /// Documentation of command-line options, which `--help` prints: `///` lines of types that derive a trait of
 /// clap.
 fn help_lines(source: &Text) -> Vec<(usize, String)> {
-    let (mut found, mut pending, mut is_option) = (Vec::new(), Vec::new(), false);
+    let mut found = Vec::new();
+    let mut pending = Vec::new();
+    let mut is_option = false;
     for (at, line) in source.text.lines().enumerate() {
         if line.starts_with("#[derive(") {
             is_option = ["Args", "Parser", "Subcommand", "ValueEnum"]

@@ -340,8 +340,8 @@ impl Cluster {
         let now = self.now();
         match event {
             Event::Log(input) => {
-                let (quiet, before) =
-                    (matches!(input, LogInput::State(_) | LogInput::Wal(_)), self.trace.len());
+                let quiet = matches!(input, LogInput::State(_) | LogInput::Wal(_));
+                let before = self.trace.len();
                 self.show(id, "log", &input);
                 let shown = self.trace.len();
                 let Some(running) = &mut self.processes.get_mut(&id).unwrap().running else { return };

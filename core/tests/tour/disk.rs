@@ -21,7 +21,9 @@ fn live(member: &mut Member, seconds: u64, free_mebibytes: u64) -> Vec<LogEffect
 }
 
 fn apply(member: &mut Member, alarms: SpaceAlarms) {
-    let (index, revision, compacted) = (LogIndex(3), Revision(0), Revision(0));
+    let index = LogIndex(3);
+    let revision = Revision(0);
+    let compacted = Revision(0);
     member.step(LogInput::State(ToLogHalf::Applied {
         index,
         revision,

@@ -213,8 +213,8 @@ impl State {
 /// Exchanges messages until neither side has any left, or until `stop` returns true.
 fn exchange(sender: &mut State, receiver: &mut State, mut stop: impl FnMut(&mut SnapshotMessage) -> bool) {
     loop {
-        let (to_receiver, to_sender) =
-            (std::mem::take(&mut sender.outbox), std::mem::take(&mut receiver.outbox));
+        let to_receiver = std::mem::take(&mut sender.outbox);
+        let to_sender = std::mem::take(&mut receiver.outbox);
         if to_receiver.is_empty() && to_sender.is_empty() {
             return;
         }

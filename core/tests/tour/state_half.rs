@@ -218,7 +218,8 @@ fn large_applied_entries_are_reported_before_their_replies() {
     let put = Command::Put(Put { key, ..Put::default() });
     let payload = Payload::Command { request, command: encode_command(&put) };
     let entry = Entry { id: LogId { term: Term(1), index: LogIndex(1) }, payload };
-    let (local_id, timeline) = (LocalRequestId(1), Timeline::default());
+    let local_id = LocalRequestId(1);
+    let timeline = Timeline::default();
     let reply = PendingReply { sequence: 1, local_id, deadline: Monotonic::NEVER, timeline };
     let mut effects = Vec::new();
     let apply = ToStateHalf::Apply { entries: [entry].into(), replies: vec![reply] };

@@ -129,7 +129,8 @@ impl History for Log {
         bytes: usize,
         _: usize,
     ) -> Result<Vec<Option<EncodedKeyValue>>, RequestError> {
-        let (mut found, mut sum) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut sum = 0;
         for changes in events.chunk_by(|one, next| one.id.main == next.id.main) {
             for event in changes {
                 let creates = event.kv.clone().into_plain().unwrap().create_revision() == event.id.main;

@@ -200,7 +200,8 @@ impl Run {
         }
         let events = std::mem::take(&mut watch.open);
         let wanted = self.wanted(watch);
-        let (from, to) = (watch.given, watch.given + events.len());
+        let from = watch.given;
+        let to = watch.given + events.len();
         assert!(to <= wanted.len(), "unexpected events: {context}");
         let expected: Vec<WatchEvent> =
             wanted[from..to].iter().map(|event| self.expected_event(watch, event)).collect();
@@ -266,7 +267,8 @@ impl Run {
             .into_iter()
             .map(|effect| effect.response)
             .collect();
-        let (revision, compacted) = (self.view.revision(), self.view.compact_revision());
+        let revision = self.view.revision();
+        let compacted = self.view.compact_revision();
         let watches: usize = self.streams.values().map(|stream| stream.watches.len()).sum();
         let Some(stream) = self.streams.get_mut(&id) else {
             return assert!(responses.is_empty(), "a response for a closed stream");
@@ -389,7 +391,8 @@ impl Run {
                 self.step(WatchInput::Progress(id));
             }
             28 => {
-                let (compacted, newest) = (self.world.log.compact_revision().0, self.world.log.revision().0);
+                let compacted = self.world.log.compact_revision().0;
+                let newest = self.world.log.revision().0;
                 let above = i64::from(self.pick(8));
                 self.world.log.compact(Revision((newest - above).max(compacted)));
                 if self.pick(2) == 0 {

@@ -53,7 +53,8 @@ impl OwnLog {
         durable: LogIndex,
         now: Monotonic,
     ) -> Option<Command> {
-        let (member, last) = (self.member, view.applied());
+        let member = self.member;
+        let last = view.applied();
         let members = view.configuration().members().len() as u64;
         let confirmed = view.confirmed_logs().get(&member).copied().unwrap_or_default();
         let is_first = confirmed <= self.begun && last > self.begun;

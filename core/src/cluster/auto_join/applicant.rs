@@ -80,7 +80,8 @@ impl Applicant {
     /// Decides from the responses of one round, each with the URLs of its contact. A new cluster needs the
     /// consent of every listed member, because a silent one may have data.
     pub fn decide(&mut self, round: &[(Vec<String>, JoinReply)], now: Monotonic) -> Decision {
-        let (mut consents, mut reasons) = (0, Vec::new());
+        let mut consents = 0;
+        let mut reasons = Vec::new();
         for (urls, reply) in round {
             let reason = match reply {
                 JoinReply::Accepted(running) => {

@@ -44,7 +44,8 @@ impl Replacements {
         leads: bool,
         now: Monotonic,
     ) -> Result<MembershipChange, JoinReply> {
-        let (newest, urls) = (application.member, &application.peer_urls);
+        let newest = application.member;
+        let urls = &application.peer_urls;
         self.0.retain(|_, series| now.since(series.at) < REPLACEMENTS_PERIOD);
         match (&decision, self.0.get(urls)) {
             (Ok(MembershipChange::Join { replaced: Some(_), .. }), _) if !leads => {

@@ -121,7 +121,8 @@ fn accepted_at(hosts: u64, leads: bool) -> Vec<u64> {
     let members = Vec::from_iter((0..hosts).map(|host| member(host, "", false)));
     let mut replacements = Replacements::default();
     Vec::from_iter((0..3_600_u64).filter(|&second| {
-        let (member, peer_urls) = (MemberId(second), urls(second % hosts));
+        let member = MemberId(second);
+        let peer_urls = urls(second % hosts);
         let join = MembershipChange::Join { member, peer_urls: peer_urls.clone(), replaced: Some(OWN) };
         let application = Application { member, name: String::new(), peer_urls, ..Application::default() };
         let mut passes =

@@ -113,10 +113,8 @@ fn unreadable_data_never_counts_as_lost() {
 
 #[test]
 fn every_error_names_directory_fault_and_remedy() {
-    let (log, state) = (
-        Place { directory: "/log", found: "found-log" },
-        Place { directory: "/state", found: "found-state" },
-    );
+    let log = Place { directory: "/log", found: "found-log" };
+    let state = Place { directory: "/state", found: "found-state" };
     for (.., start) in starts() {
         let Start::Reject(rejected) = start else { continue };
         let text = rejected.explain(log, state);
@@ -238,7 +236,9 @@ fn member_without_state_votes_for_unknown_candidates() {
             seed: [1; 32],
             limits: Limits::default(),
         };
-        let (history, applied, now) = (MemberHistory::default(), LogIndex(1), Now::default());
+        let history = MemberHistory::default();
+        let applied = LogIndex(1);
+        let now = Now::default();
         let mut consensus = Consensus::new(settings, log, Configuration::default(), history, applied, now);
         if is_state_lost {
             consensus.lose_state();

@@ -102,7 +102,8 @@ impl Auth {
         if !root.roles.contains(ROOT) {
             return Err(AuthError::RootRoleMissing);
         }
-        (self.is_enabled, self.token_key) = (true, token_key.clone());
+        self.is_enabled = true;
+        self.token_key = token_key.clone();
         Ok(())
     }
 

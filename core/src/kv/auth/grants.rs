@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn a_user_merges_its_roles_and_shares_their_keys() {
-        let (first, second) = (reader(&[("a", "c")]), reader(&[("c", "")]));
+        let first = reader(&[("a", "c")]);
+        let second = reader(&[("c", "")]);
         let user = Grants::of_user(false, &[&second, &first]);
         assert!(user.may_read(&range("a", "c\0")));
         let end = |grants: &Grants| grants.read.0[0].end.as_deref().map(<[u8]>::as_ptr);

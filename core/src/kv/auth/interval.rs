@@ -74,8 +74,9 @@ mod tests {
 
     #[test]
     fn neighbouring_intervals_have_no_intersection() {
-        let (a, ab, b) =
-            (Interval::with_prefix(b"a"), Interval::with_prefix(b"ab"), Interval::with_prefix(b"b"));
+        let a = Interval::with_prefix(b"a");
+        let ab = Interval::with_prefix(b"ab");
+        let b = Interval::with_prefix(b"b");
         assert_eq!(a.intersection(&b), None);
         assert_eq!(a.intersection(&ab).as_ref(), Some(&ab));
         assert_eq!(Interval::with_prefix(b"").intersection(&b), Some(b));

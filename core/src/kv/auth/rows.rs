@@ -26,7 +26,9 @@ impl Row {
 pub(crate) fn read<R: StateReader>(reader: &R) -> Result<Auth, ReadFailed> {
     let mut auth = Auth::default();
     if let Some(Row { is_enabled, revision, token_key }) = rows::get(reader, AUTH)? {
-        (auth.is_enabled, auth.revision, auth.token_key) = (is_enabled, revision, token_key);
+        auth.is_enabled = is_enabled;
+        auth.revision = revision;
+        auth.token_key = token_key;
     }
     let parse = |name: &[u8]| String::from_utf8(name.to_vec()).ok();
     // Roles are read first, because a user's permissions are merged from them.

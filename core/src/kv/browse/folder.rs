@@ -63,8 +63,11 @@ impl<R: StateReader> View<R> {
     /// The children of the scope's prefix from the key `from` on. Without a separator, every key is a child.
     #[must_use]
     pub fn folder(&self, scope: &Scope, separator: Option<u8>, from: Bytes) -> Folder {
-        let (index, size) = (&self.store.index, self.size(scope));
-        let (mut children, mut key_bytes, mut from) = (Vec::new(), 0, Some(from));
+        let index = &self.store.index;
+        let size = self.size(scope);
+        let mut children = Vec::new();
+        let mut key_bytes = 0;
+        let mut from = Some(from);
         while let Some((key, version)) = from.take().and_then(|from| self.first_key(scope, from)) {
             if children.len() == PAGE_ENTRIES_MAX || key_bytes >= PAGE_KEY_BYTES {
                 return Folder { size, children, next: Some(key) };
@@ -79,7 +82,8 @@ impl<R: StateReader> View<R> {
                 }
                 None => {
                     from = Some(successor(&key));
-                    let (bytes, modified) = (version.length.into(), version.id.main);
+                    let bytes = version.length.into();
+                    let modified = version.id.main;
                     Child::Key { key, bytes, modified, lease: version.lease }
                 }
             });

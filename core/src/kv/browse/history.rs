@@ -42,7 +42,8 @@ impl<R: StateReader> View<R> {
     pub fn history(&self, caller: Caller, key: &Bytes, from: Revision) -> Result<History, RequestError> {
         self.check_not_diverged()?;
         self.auth().check_read(caller, &KeyRange { key: key.clone(), end: Bytes::new() })?;
-        let (record, compacted) = (self.store.index.get(key), self.compact_revision());
+        let record = self.store.index.get(key);
+        let compacted = self.compact_revision();
         let newest = record.and_then(|record| record.at(from.max(compacted)));
         let versions = successors(newest, |later| {
             record.filter(|_| later.id.main > compacted)?.at(Revision(later.id.main.0 - 1))

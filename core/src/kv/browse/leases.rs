@@ -79,8 +79,10 @@ impl<R: StateReader> View<R> {
     pub fn lease_page(&self, caller: Caller, from: LeaseId) -> Result<LeasePage, RequestError> {
         self.check_not_diverged()?;
         self.auth().check_user(caller)?;
-        let (attached, is_root) = (self.store.lease_keys(), self.auth().check_root(caller).is_ok());
-        let (mut leases, mut key_bytes) = (Vec::new(), 0);
+        let attached = self.store.lease_keys();
+        let is_root = self.auth().check_root(caller).is_ok();
+        let mut leases = Vec::new();
+        let mut key_bytes = 0;
         for (id, lease) in self.store.leases.iter_from(from) {
             let key_count = attached.count(id, b"", None);
             if !is_root && (key_count == 0 || self.check_may_see_keys(caller, id).is_err()) {
@@ -113,7 +115,8 @@ impl<R: StateReader> View<R> {
                 by_name.pop_last();
             }
         }
-        let (mut queues, mut key_bytes) = (Vec::new(), 0);
+        let mut queues = Vec::new();
+        let mut key_bytes = 0;
         for (name, mut keys) in by_name {
             if queues.len() == PAGE_ENTRIES_MAX || key_bytes >= PAGE_KEY_BYTES {
                 return LockQueues { queues, is_cut: true };

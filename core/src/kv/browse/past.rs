@@ -61,8 +61,10 @@ impl<R: StateReader> View<R> {
             Past::At(revision) => Some(self.store.readable(revision)?),
             Past::Deleted => None,
         };
-        let (mut children, mut buffer) = (Vec::<PastChild>::new(), Vec::new());
-        let (mut work, mut key_bytes) = (0, 0);
+        let mut children = Vec::<PastChild>::new();
+        let mut buffer = Vec::new();
+        let mut work = 0;
+        let mut key_bytes = 0;
         for interval in scope.starting_at(from) {
             for record in self.store.index.range(Some(&interval.start[..]), interval.end.as_deref()) {
                 let key = record.key_in(&mut buffer);
@@ -83,7 +85,8 @@ impl<R: StateReader> View<R> {
                 let changed = version.id.main;
                 if is_new {
                     key_bytes += path.len();
-                    let (path, size) = (Bytes::copy_from_slice(path), Size::default());
+                    let path = Bytes::copy_from_slice(path);
+                    let size = Size::default();
                     children.push(PastChild {
                         path,
                         is_folder: end.is_some(),

@@ -124,9 +124,12 @@ impl<R: StateReader> Search<'_, R> {
     }
 
     fn index(&mut self, from: Bytes) -> Next {
-        let (store, scope, mut buffer) = (self.store, self.scope, Vec::new());
+        let store = self.store;
+        let scope = self.scope;
+        let mut buffer = Vec::new();
         for interval in scope.starting_at(from) {
-            let (mut unread, mut next) = (Vec::new(), None);
+            let mut unread = Vec::new();
+            let mut next = None;
             for record in store.index.range(Some(&interval.start[..]), interval.end.as_deref()) {
                 let key = record.key_in(&mut buffer);
                 if self.is_full(unread.len()) {
@@ -162,7 +165,8 @@ impl<R: StateReader> Search<'_, R> {
     }
 
     fn revisions(&mut self, from: RevisionId) -> Next {
-        let (store, mut next) = (self.store, None);
+        let store = self.store;
+        let mut next = None;
         store.scan(from, |Scanned { id, bytes, change }| {
             if id.main > self.revision {
                 return ControlFlow::Break(());

@@ -46,8 +46,8 @@ impl Attachments {
     /// Attaches all keys that name a lease, in one pass over the index. `leases` is ascending. Also returns
     /// the bytes of the keys of each lease. The error is a key whose lease is not in `leases`.
     pub fn load(index: &Index, leases: &[LeaseId]) -> Result<(Self, Vec<u64>), Key> {
-        let (mut lists, mut key_bytes) =
-            (alloc::vec![Vec::new(); leases.len()], alloc::vec![0; leases.len()]);
+        let mut lists = alloc::vec![Vec::new(); leases.len()];
+        let mut key_bytes = alloc::vec![0; leases.len()];
         let zones = Zones::load(index, |lease, record, zone| {
             let at = leases.binary_search(&lease).map_err(|_| record.key())?;
             lists[at].push(zone);
@@ -56,14 +56,16 @@ impl Attachments {
         })?;
         let mut chunks = Chunks::default();
         for (&lease, list) in leases.iter().zip(lists) {
-            let (mut start, mut rest) = (Key::default(), &list[..]);
+            let mut start = Key::default();
+            let mut rest = &list[..];
             while !rest.is_empty() {
                 // A chunk can only start where a zone starts.
                 let last = rest[rest.len().min(chunk_capacity(index) / 2) - 1];
                 let (chunk, after) = rest.split_at(rest.partition_point(|zone| *zone <= last));
                 let next = after.first().map(|zone| zones.start(*zone).clone()).unwrap_or_default();
                 chunks.append([((lease, start), Chunk(chunk.into()))]);
-                (start, rest) = (next, after);
+                start = next;
+                rest = after;
             }
         }
         Ok((Self { zones, chunks }, key_bytes))
@@ -96,7 +98,8 @@ impl Attachments {
         let zone = self.zones.containing(&key).map(|(_, zone)| zone.number);
         let Some((start, Chunk(list))) = chunk_of(&self.chunks, &(lease, key)) else { return };
         let Some(at) = list.iter().position(|listed| Some(*listed) == zone) else { return };
-        let (start, list) = ((lease, start.clone()), [&list[..at], &list[at + 1..]].concat());
+        let start = (lease, start.clone());
+        let list = [&list[..at], &list[at + 1..]].concat();
         if list.is_empty() {
             self.chunks.remove(&start);
         } else {
@@ -113,7 +116,8 @@ impl Attachments {
     /// Keeps the zone of a new key within its bound. If the key has a lease, it must be attached already.
     pub fn note_created(&mut self, index: &Index, key: &[u8]) {
         let Some((start, zone)) = self.zones.containing(key) else { return };
-        let (start, zone) = (start.clone(), zone.clone());
+        let start = start.clone();
+        let zone = zone.clone();
         if let Some(moved) = self.zones.split_if_full(index, &start, zone) {
             // A lease that still listed the old zone would not find the moved keys, and they would outlive
             // it.

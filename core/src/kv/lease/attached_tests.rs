@@ -40,7 +40,8 @@ impl Subject {
     /// `None` deletes the key.
     fn write(&mut self, key: &[u8], lease: Option<LeaseId>) {
         self.revision = self.revision.next();
-        let (id, to) = (first_of(self.revision), lease.unwrap_or(NO_LEASE));
+        let id = first_of(self.revision);
+        let to = lease.unwrap_or(NO_LEASE);
         let version = Version {
             id,
             saved: 0,
@@ -148,7 +149,8 @@ fn assert_equal(subject: &Subject, model: &Model, bounds: &[u64]) {
         assert_eq!(subject.table.key_bytes(lease), keys.iter().map(|key| key.len() as u64).sum::<u64>());
         assert_eq!(attached.count(lease, b"", None), keys.len() as u64);
         for pair in bounds.windows(2) {
-            let (start, end) = (key(pair[0]), key(pair[1]));
+            let start = key(pair[0]);
+            let end = key(pair[1]);
             let expected = keys.iter().filter(|key| start <= **key && **key < end).count();
             assert_eq!(attached.count(lease, &start, Some(&end)), expected as u64);
         }
@@ -162,10 +164,12 @@ proptest! {
     fn attached_keys_equal_a_map(
         steps in prop::collection::vec((step(), prop::collection::vec(0..2 * MODEL_KEYS, 12)), 1..40),
     ) {
-        let (mut subject, mut model) = (Subject::default(), Model::new());
+        let mut subject = Subject::default();
+        let mut model = Model::new();
         LEASES.into_iter().for_each(|lease| subject.grant(lease));
         for (step, bounds) in steps {
-            let (reader, before) = (subject.clone(), model.clone());
+            let reader = subject.clone();
+            let before = model.clone();
             take(step, &mut subject, &mut model);
             assert_equal(&subject, &model, &bounds);
             assert_equal(&reader, &before, &bounds[..2]);
@@ -175,7 +179,8 @@ proptest! {
 
 #[test]
 fn a_zone_that_spans_chunks_is_counted_once() {
-    let (mut subject, mut model) = (Subject::default(), Model::new());
+    let mut subject = Subject::default();
+    let mut model = Model::new();
     LEASES.into_iter().for_each(|lease| subject.grant(lease));
     take(Step::Put(0..2_000, 1, false, LEASES[1]), &mut subject, &mut model);
     for first in (0..2_000).step_by(20) {
@@ -200,7 +205,8 @@ fn many_keys_share_a_zone_and_a_chunk() {
         }
         for _ in 0..2 {
             subject.table.check_invariants(&subject.index);
-            let (zones, chunks) = (subject.zones(), subject.chunks());
+            let zones = subject.zones();
+            let chunks = subject.chunks();
             assert!(zones <= KEYS / 55 && chunks <= KEYS / 90, "{zones} zones, {chunks} chunks");
             subject.restart();
         }

@@ -171,7 +171,9 @@ impl LeaseClock {
     pub fn check(&self, now: Monotonic) {
         let Some(tenure) = self.tenure.as_ref().filter(|tenure| tenure.to_load.is_none()) else { return };
         assert!(tenure.is_ready && tenure.timings.len() == self.known.len(), "not loaded: {self:?}");
-        let (mut expiry, mut checkpoint, limits) = (Monotonic::NEVER, Monotonic::NEVER, self.limits);
+        let mut expiry = Monotonic::NEVER;
+        let mut checkpoint = Monotonic::NEVER;
+        let limits = self.limits;
         for (timing, lease) in tenure.timings.values().zip(self.known.values()) {
             let Timing { deadline, checkpoint_at: at, pending } = *timing;
             assert_eq!(at < Monotonic::NEVER, seconds(lease.ttl_s) > limits.checkpoint_above, "{self:?}");

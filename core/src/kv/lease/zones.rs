@@ -80,7 +80,8 @@ impl Zones {
     ) -> Result<Self, E> {
         // Full zones would all be split by the first new keys after a start.
         let fill = capacity(index) * 3 / 4;
-        let (mut zones, mut records) = (Vec::new(), index.records().peekable());
+        let mut zones = Vec::new();
+        let mut records = index.records().peekable();
         let mut number = ZoneNumber(0);
         let mut end: Option<Key> = None;
         while let Some(&first) = records.peek() {
@@ -123,7 +124,8 @@ impl Zones {
 
     /// Adds a zone around a key of the index that is in none yet.
     pub fn open(&mut self, index: &Index, key: &[u8]) -> ZoneNumber {
-        let (position, reach) = (index.measure(None, Some(key)).entries, capacity(index) / 2);
+        let position = index.measure(None, Some(key)).entries;
+        let reach = capacity(index) / 2;
         let key_at = |position| index.nth(position).map(KeyRecord::key);
         let below = self.at_or_below(key).and_then(|(_, zone)| zone.end.clone());
         let above = self.by_start.range(Some(key), None).next().map(|(start, _)| start.clone());

@@ -318,7 +318,8 @@ mod tests {
 
     fn owns(created: i64, queued_at: i64, owned_at: i64) -> WaiterEffect {
         let queue_key = QueueKey { key: "l/2".into(), created: Revision(created) };
-        let (queued_at, owned_at) = (Revision(queued_at), Revision(owned_at));
+        let queued_at = Revision(queued_at);
+        let owned_at = Revision(owned_at);
         WaiterEffect::Done(Some(Ownership { queue_key, lease: LeaseId(2), queued_at, owned_at }))
     }
 

@@ -131,7 +131,8 @@ impl Cleaning {
 
         let mut order: Vec<usize> = (0..parts.len()).filter(|at| kept[*at] < parts[*at].bytes).collect();
         order.sort_by_key(|at| (kept[*at] << 16) / parts[*at].bytes);
-        let (all_kept, mut is_chosen) = (kept.iter().sum::<u64>(), vec![false; parts.len()]);
+        let all_kept = kept.iter().sum::<u64>();
+        let mut is_chosen = vec![false; parts.len()];
         for at in order {
             let is_cheap = kept[at] <= parts[at].bytes / CHEAP_PART_SHARE;
             if !is_cheap && (all - all_kept) * 400 <= all * garbage_percent * 3 {
@@ -150,7 +151,8 @@ impl Cleaning {
     /// Groups the chosen parts with their chosen or small neighbours, so that the number of files stays low.
     fn join(&self, parts: &[Part], kept: &[u64], is_chosen: &[bool]) -> Vec<Rewrite> {
         let part_bytes = self.limits.part_bytes;
-        let (mut rewrites, mut deleted_bytes) = (Vec::<Rewrite>::new(), 0);
+        let mut rewrites = Vec::<Rewrite>::new();
+        let mut deleted_bytes = 0;
         for at in
             (0..parts.len()).filter(|at| is_chosen[*at] || parts[*at].bytes < part_bytes / SMALL_PART_SHARE)
         {

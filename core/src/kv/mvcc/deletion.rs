@@ -94,11 +94,14 @@ impl Piece {
 
     /// Adds the tombstones to the index of a start. Returns whether it had all their keys.
     pub fn repeat(&self, index: &mut Index, size: &mut Size) -> bool {
-        let (before, mut key, mut id) = (index.clone(), Vec::new(), self.first);
+        let before = index.clone();
+        let mut key = Vec::new();
+        let mut id = self.first;
         let existing = before.range(Some(&self.first_key[..]), None).skipping_uncounted(true);
         let is_deleted = |live: Version| self.lease == LeaseId(0) || live.lease == self.lease;
         for record in existing.filter(|record| record.live().is_some_and(is_deleted)) {
-            let (key, is_last) = (record.key_in(&mut key), Some(id) == self.last());
+            let key = record.key_in(&mut key);
+            let is_last = Some(id) == self.last();
             let version = if is_last { tombstone(id, key) } else { tombstone(id, key).without_row() };
             index.push(key, |_| (version, ()));
             size.push(key, true, &version);

@@ -62,7 +62,8 @@ impl HashWalk {
     /// leaves that were written since. Call it before the first slice.
     pub fn continue_from(&mut self, keys: KeySum) {
         if keys.revision == self.compacted {
-            (self.is_continued, self.kept) = (true, keys.sum);
+            self.is_continued = true;
+            self.kept = keys.sum;
         }
     }
 
@@ -77,7 +78,8 @@ impl HashWalk {
 
     /// Visits about `limit` keys and changes. Returns the result once the last key has been added.
     pub fn advance(&mut self, mut limit: usize) -> Option<(KvHash, KeySum)> {
-        let (unchanged, mut key) = (self.is_continued.then_some(self.compacted), Vec::new());
+        let unchanged = self.is_continued.then_some(self.compacted);
+        let mut key = Vec::new();
         // The visit of a key includes its version at the compact revision and its first change.
         let versions_max = (limit as u64).saturating_mul(2).saturating_add(self.versions);
         while let Some((leaf, first, mut next)) = self
@@ -117,7 +119,8 @@ impl HashWalk {
     ) -> Option<RevisionId> {
         if next.is_none() {
             let part = |version: Option<Version>| version.map_or(0, |version| part_of(key, &version));
-            let (before, after) = (record.live_at(self.compacted), record.live_at(self.revision));
+            let before = record.live_at(self.compacted);
+            let after = record.live_at(self.revision);
             if before != after {
                 self.difference = self.difference.wrapping_add(part(after)).wrapping_sub(part(before));
             }
@@ -169,7 +172,8 @@ mod tests {
     use bytes::Bytes;
 
     fn change(store: &mut Store<MemoryStore>, key: i64) {
-        let (id, key) = (first_of(store.revision.next()), format!("{key:04}"));
+        let id = first_of(store.revision.next());
+        let key = format!("{key:04}");
         if id.main.0 % 7 == 0 && store.index.get(key.as_bytes()).is_some_and(|record| record.live().is_some())
         {
             let range = KeyRange { key: key.into(), end: Bytes::new() };

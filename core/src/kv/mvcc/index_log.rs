@@ -115,7 +115,8 @@ impl IndexLog {
 
     /// Returns the size of the row.
     fn append(&mut self, kind: u8, body: &[u8], batch: &mut WriteBatch) -> u64 {
-        let (key, row) = (self.next_row.to_be_bytes(), codec::framed(ROW_VERSION, [&[kind], body]));
+        let key = self.next_row.to_be_bytes();
+        let row = codec::framed(ROW_VERSION, [&[kind], body]);
         let bytes = row.len() as u64;
         batch.put(Table::IndexLog, Bytes::copy_from_slice(&key), row);
         self.next_row += 1;
@@ -139,12 +140,13 @@ impl IndexLog {
     ) -> Option<Checkpoint> {
         let (first, mut writer) = self.writing.take().unwrap_or_else(|| {
             self.flush(batch);
-            (self.backlog_bytes, self.checkpoint_bytes) = (0, 0);
+            self.backlog_bytes = 0;
+            self.checkpoint_bytes = 0;
             (self.next_row, LeafWriter::new(index.clone()))
         });
         let is_ahead = self.checkpoint_bytes > self.backlog_bytes * LEAD_FACTOR;
-        let (leaves, mut piece) =
-            (if is_ahead { leaves.div_ceil(SMALL_ROW_SHARE) } else { leaves }, Vec::new());
+        let leaves = if is_ahead { leaves.div_ceil(SMALL_ROW_SHARE) } else { leaves };
+        let mut piece = Vec::new();
         let is_complete = writer.write(leaves, ROW_BYTES, &mut piece);
         self.checkpoint_bytes += self.append(LEAVES, &piece, batch);
         self.writing = (!is_complete).then_some((first, writer));
@@ -164,7 +166,9 @@ impl IndexLog {
         (revision, imported): (Revision, Revision),
     ) -> Result<(Self, Index, Size), ReadFailed> {
         let mut log = Self { next_row: checkpoint.first, checkpoint, ..Self::default() };
-        let (mut leaves, mut held, parts) = (LeafReader::default(), Vec::new(), checkpoint.parts());
+        let mut leaves = LeafReader::default();
+        let mut held = Vec::new();
+        let parts = checkpoint.parts();
         for (rows, part) in parts.iter().zip(R::read_each(&parts, |rows| Part::read(reader, rows))?) {
             leaves.append(part.leaves).ok_or_else(|| damaged(rows.start, "malformed leaves"))?;
             held.extend(part.changes);
@@ -202,7 +206,8 @@ struct Part {
 
 impl Part {
     fn read<R: StateReader>(reader: &R, rows: &Range<u64>) -> Result<Self, ReadFailed> {
-        let (mut part, mut next_row) = (Self::default(), rows.start);
+        let mut part = Self::default();
+        let mut next_row = rows.start;
         read_rows(reader, &mut next_row, &rows.end.to_be_bytes(), |row, kind, body| {
             if kind != LEAVES {
                 part.changes.push((kind, body.to_vec()));
@@ -293,7 +298,8 @@ impl Replay {
 
     /// Checks that no change is missing before this one.
     fn advance_to(&mut self, id: RevisionId) -> Result<(), String> {
-        let (last, imported) = (self.last, self.imported);
+        let last = self.last;
+        let imported = self.imported;
         let follows = id == after(last) || id == first_of(last.main.next());
         let may_miss = id.main <= imported || (last.main <= imported && id == first_of(imported.next()));
         if !follows && !may_miss {
@@ -306,7 +312,8 @@ impl Replay {
     /// Adds the waiting changes to the index.
     fn flush(&mut self) -> Result<(), ReadFailed> {
         let waiting = core::mem::take(&mut self.waiting);
-        let (mut rest, mut changes) = (&waiting[..], Vec::new());
+        let mut rest = &waiting[..];
+        let mut changes = Vec::new();
         while !rest.is_empty() {
             changes.push(self.take_change(&mut rest).map_err(damaged_changes)?);
         }
@@ -321,7 +328,8 @@ impl Replay {
     fn take_change<'a>(&mut self, changes: &mut &'a [u8]) -> Result<Change<'a>, String> {
         let last = self.last;
         let malformed = || format!("the change after {last} is malformed");
-        let (key, version) = (take_string(changes).ok_or_else(malformed)?, *changes);
+        let key = take_string(changes).ok_or_else(malformed)?;
+        let version = *changes;
         let id =
             Version::unpack(changes).filter(|version| version.may_follow(None)).ok_or_else(malformed)?.id;
         let replaces = id <= last;
@@ -333,7 +341,8 @@ impl Replay {
 
     fn push(&mut self, Change { key, mut version, replaces }: Change<'_>) -> Result<(), String> {
         let version = Version::unpack(&mut version).expect("the version was unpacked before");
-        let (id, mut existed) = (version.id, None);
+        let id = version.id;
+        let mut existed = None;
         if replaces {
             let replaced = self.index.get(key).map(|record| record.newest()).filter(|newest| newest.id == id);
             let replaced = replaced.ok_or_else(|| format!("change {id} follows a later change"))?;

@@ -66,8 +66,11 @@ pub(crate) async fn range<R: StateReader>(
 impl<R: StateReader> Selection<'_, R> {
     /// Measures the key-values with the index, and reads them if they all fit into the reply.
     pub async fn add_to(&self, reply: &mut RangeReply, meter: &mut Meter) -> Result<(), ReadFailed> {
-        let (limit, is_by_key) = (limit(self.request), self.request.sort_target == SortTarget::Key);
-        let (mut size, mut found, mut ranked) = (Size::default(), Vec::new(), Vec::new());
+        let limit = limit(self.request);
+        let is_by_key = self.request.sort_target == SortTarget::Key;
+        let mut size = Size::default();
+        let mut found = Vec::new();
+        let mut ranked = Vec::new();
         // Unless the limit cuts the range, the order does not change the size.
         if is_by_key || limit as u64 >= reply.count.unsigned_abs() {
             for key in self.walk() {
@@ -85,7 +88,8 @@ impl<R: StateReader> Selection<'_, R> {
         }
         if !is_by_key && size.bytes <= meter.reply_bytes {
             ranked = Box::pin(sort::ranked(self, meter)).await?;
-            (reply.more, size) = (ranked.len() > limit, Size::default());
+            reply.more = ranked.len() > limit;
+            size = Size::default();
             ranked.truncate(limit);
             ranked.iter().for_each(|key| size.add(key.field_bytes));
         }

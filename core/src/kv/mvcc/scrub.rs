@@ -59,7 +59,8 @@ impl<R: StateReader> Scrub<R> {
             }
         }
         let Some((hash, _)) = self.index.advance(limit) else { return Ok(None) };
-        let (found, expected) = (self.versions, self.index.versions);
+        let found = self.versions;
+        let expected = self.index.versions;
         if found != expected {
             return Err(ReadFailed::Damaged(format!("rows are missing: found {found} of {expected}")));
         }
@@ -73,7 +74,9 @@ impl<R: StateReader> Scrub<R> {
         from: RevisionId,
         limit: usize,
     ) -> Result<Option<RevisionId>, ReadFailed> {
-        let (compacted, mut visited, mut next) = (store.compact_revision, 0, None);
+        let compacted = store.compact_revision;
+        let mut visited = 0;
+        let mut next = None;
         store.scan(from, |Scanned { id, bytes, change }| {
             if id.main > self.revision() || visited >= limit {
                 next = Some(id).filter(|id| id.main <= self.revision());

@@ -80,10 +80,13 @@ pub(super) async fn ranked<R: StateReader>(
     of: &Selection<'_, R>,
     meter: &mut Meter,
 ) -> Result<Vec<Ranked>, ReadFailed> {
-    let (mut keys, mut left) = (of.walk(), walked_keys_max(of.request));
-    let (mut waiting, mut runs) = (Vec::<Vec<Ranked>>::new(), 0_u64);
+    let mut keys = of.walk();
+    let mut left = walked_keys_max(of.request);
+    let mut waiting = Vec::<Vec<Ranked>>::new();
+    let mut runs = 0_u64;
     loop {
-        let (mut run, mut bytes) = (Vec::new(), 0);
+        let mut run = Vec::new();
+        let mut bytes = 0;
         while bytes < RUN_BYTES
             && left > 0
             && let Some(key) = keys.next()
@@ -98,7 +101,8 @@ pub(super) async fn ranked<R: StateReader>(
             };
             let key =
                 Ranked { id: version.id, number, field_bytes: of.field_bytes(&key) }.load(of, meter).await?;
-            (bytes, left) = (bytes + KEY_BYTES + key.1.len() as u64, left - 1);
+            bytes = bytes + KEY_BYTES + key.1.len() as u64;
+            left = left - 1;
             run.push(key);
         }
         run.sort_by(|a, b| compare(of.request, a, b));
@@ -131,7 +135,8 @@ async fn merge<R: StateReader>(
     meter: &mut Meter,
 ) -> Result<Vec<Ranked>, ReadFailed> {
     let length = kept(of.request).min(runs[0].len() + runs[1].len());
-    let (mut merged, mut heads) = (Vec::with_capacity(length), [None, None]);
+    let mut merged = Vec::with_capacity(length);
+    let mut heads = [None, None];
     while merged.len() < length {
         meter.spend(KEY_WORK_BYTES).await;
         for (head, run) in heads.iter_mut().zip(&mut runs) {
@@ -165,7 +170,8 @@ mod tests {
         let mut store = Store::new(MemoryStore::default());
         for change in 0..KEYS + 9_000 {
             let id = RevisionId { main: Revision(2 + i64::from(change / 7)), sub: change % 7 };
-            let (key, value) = (format!("k{}", change * 389 % KEYS), (change % 1_000).to_be_bytes());
+            let key = format!("k{}", change * 389 % KEYS);
+            let value = (change % 1_000).to_be_bytes();
             store.put(id, key.as_bytes(), Value::Plain(&value), LeaseId(0));
         }
         let all = Range { range: KeyRange { key: "k".into(), end: "l".into() }, ..Range::default() };

@@ -151,7 +151,8 @@ impl<R: StateReader> Store<R> {
             return 0;
         }
         self.advance_to(first);
-        let (mut rows, mut id) = (Vec::new(), first);
+        let mut rows = Vec::new();
+        let mut id = first;
         self.index.push_to_each(bounds.start(), bounds.end(), |key, before| {
             if before.lease != LeaseId(0) {
                 self.leases.detach(before.lease, key.into());
@@ -175,8 +176,10 @@ impl<R: StateReader> Store<R> {
         mut write: impl FnMut(&[u8], Version, Stored),
     ) {
         // A list of the keys would be larger than a copy of the index.
-        let (index, leases) = (self.index.clone(), self.leases.clone());
-        let (mut records, mut key) = (leases.keys(&index).of(lease).peekable(), Vec::new());
+        let index = self.index.clone();
+        let leases = self.leases.clone();
+        let mut records = leases.keys(&index).of(lease).peekable();
+        let mut key = Vec::new();
         let mut id = first_of(self.revision.next());
         while let Some(record) = records.next() {
             let key = record.key_in(&mut key);
@@ -270,7 +273,8 @@ impl<R: StateReader> Store<R> {
         is_newest: bool,
         direction: Direction,
     ) -> impl Iterator<Item = KeyRecord<'a>> {
-        let (start, end) = (Some(bounds.start()), bounds.end());
+        let start = Some(bounds.start());
+        let end = bounds.end();
         let records = match direction {
             Direction::Forward => self.index.range(start, end),
             Direction::Backward => self.index.range_back(start, end),
@@ -366,7 +370,8 @@ impl<R: StateReader> Store<R> {
                 scattered.extend(run.iter().map(|(id, at)| (revision_key(*id), *at)));
                 continue;
             }
-            let (mut wanted, mut spare_bytes) = (run.iter().peekable(), SCAN_GAP_BYTES * SCAN_FROM_ROWS);
+            let mut wanted = run.iter().peekable();
+            let mut spare_bytes = SCAN_GAP_BYTES * SCAN_FROM_ROWS;
             self.reader.scan(
                 Table::Revisions,
                 &revision_key(*first),
@@ -406,7 +411,8 @@ impl<R: StateReader> Store<R> {
     ) -> Result<bool, ReadFailed> {
         let first_cached =
             if self.cached_from.sub == 0 { self.cached_from.main } else { self.cached_from.main.next() };
-        let (start, mut is_complete) = (start.max(first_of(first_cached.min(self.complete_from))), true);
+        let start = start.max(first_of(first_cached.min(self.complete_from)));
+        let mut is_complete = true;
         self.scan_complete_from(start, start.main, |_, _, event| {
             is_complete = event.is_some();
             Ok(event.map_or(ControlFlow::Break(()), &mut visit))
@@ -452,7 +458,8 @@ impl<R: StateReader> Store<R> {
         let start = start.max(first_of(Revision(0)));
         if start < self.cached_from {
             let mut flow = Ok(ControlFlow::Continue(()));
-            let (from, to) = (revision_key(start), revision_key(self.cached_from));
+            let from = revision_key(start);
+            let to = revision_key(self.cached_from);
             self.reader.scan(Table::Revisions, &from, &to, &mut |key, stored| {
                 let row = parse_revision_key(key).zip(Row::parse(Bytes::copy_from_slice(&stored)));
                 let malformed =
@@ -480,7 +487,8 @@ impl<R: StateReader> Store<R> {
         mut visit: impl FnMut(Event) -> Result<ControlFlow<()>, ReadFailed>,
     ) -> Result<ControlFlow<()>, ReadFailed> {
         let sub = u32::try_from(keys).ok().and_then(|keys| last.sub.checked_sub(keys.checked_sub(1)?));
-        let (mut id, mut key) = (RevisionId { sub: sub.ok_or_else(|| damaged(last))?, ..last }, Vec::new());
+        let mut id = RevisionId { sub: sub.ok_or_else(|| damaged(last))?, ..last };
+        let mut key = Vec::new();
         for record in self.index.range(Some(first_key), None) {
             if !record.version(id).is_some_and(|version| version.is_tombstone()) {
                 continue;

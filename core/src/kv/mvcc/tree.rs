@@ -468,7 +468,8 @@ impl<L: Leaf> Node<L> {
                 let first = start.map_or(0, |start| inner.child_of(start));
                 let last = end.map_or(inner.last_child(), |end| inner.child_of(end));
                 let count = |at: usize| {
-                    let (start, end) = (start.filter(|_| at == first), end.filter(|_| at == last));
+                    let start = start.filter(|_| at == first);
+                    let end = end.filter(|_| at == last);
                     match &inner.children[at] {
                         child if start.is_none() && end.is_none() && !wanted(&child.marks) => child.sum.count,
                         child => child.node.count(start, end, wanted, counts),
@@ -540,7 +541,8 @@ impl<L: Leaf> Node<L> {
                 for at in first..=last {
                     let child = &mut inner.children[at];
                     if child.sum.count > 0 {
-                        let (start, end) = (start.filter(|_| at == first), end.filter(|_| at == last));
+                        let start = start.filter(|_| at == first);
+                        let end = end.filter(|_| at == last);
                         child.node.edit_counted(start, end, change);
                         child.update_sum();
                     }

@@ -270,7 +270,8 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
     }
 
     pub fn delete_range(&mut self, request: &DeleteRange) -> Result<DeleteRangeReply, Stop> {
-        let (bounds, KeyRange { key, end }) = (KeyBounds::of(&request.range), &request.range);
+        let bounds = KeyBounds::of(&request.range);
+        let KeyRange { key, end } = &request.range;
         let RangeReply { kvs: prev_kvs, unread, .. } = self.previous(request.prev_kv, key, end)?;
         self.store.counts.deletes += 1;
         let deleted =
@@ -293,7 +294,8 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         let mut run =
             Run { writer: self, path: path.iter(), open: Vec::new(), done: TxnReply::default(), ops: 0 };
         walk(txn, &mut run)?;
-        let (mut reply, ops) = (run.done, run.ops);
+        let mut reply = run.done;
+        let ops = run.ops;
         self.store.counts.txns += u64::from(ops > 1);
         reply.revision = self.store.revision;
         Ok(reply)

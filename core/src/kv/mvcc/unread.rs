@@ -61,8 +61,11 @@ impl Unread {
         for bound in [&mut rest.range.key, &mut rest.range.end] {
             *bound = Bytes::copy_from_slice(bound);
         }
-        let (sort_bytes, order) = (sort::memory_bytes(of.store, &rest), VecDeque::new());
-        let (through, is_deferred, claim) = (of.through, false, of.store.claim.clone());
+        let sort_bytes = sort::memory_bytes(of.store, &rest);
+        let order = VecDeque::new();
+        let through = of.through;
+        let is_deferred = false;
+        let claim = of.store.claim.clone();
         Box::new(Self { rest, through, bytes, largest_bytes, sort_bytes, is_deferred, order, claim })
     }
 
@@ -100,7 +103,8 @@ impl Unread {
         let request = &self.rest.clone();
         let selection =
             Selection { store, request, bounds: KeyBounds::of(&request.range), through: self.through };
-        let (most, mut sum) = (bytes.min(self.bytes), 0);
+        let most = bytes.min(self.bytes);
+        let mut sum = 0;
         let mut kvs = Vec::new();
         if request.sort_target == SortTarget::Key {
             let mut found = Vec::new();
@@ -147,7 +151,8 @@ pub(super) fn defer<R: StateReader>(store: &Store<R>, request: &Range) -> Result
     let counting = Range { count_only: true, ..request.clone() };
     let mut reply = at_once(read::range(store, &counting, &mut Meter::unlimited()))?;
     if !request.count_only && reply.count > 0 {
-        let (bounds, through) = (KeyBounds::of(&request.range), last_of(store.readable(request.revision)?));
+        let bounds = KeyBounds::of(&request.range);
+        let through = last_of(store.readable(request.revision)?);
         reply.unread.insert(Unread::new(&Selection { store, request, bounds, through }, 0, 0)).is_deferred =
             true;
     }
@@ -161,7 +166,8 @@ pub(crate) async fn resume<R: StateReader>(
     reply: &mut RangeReply,
     meter: &mut Meter,
 ) -> Result<(), ReadFailed> {
-    let (request, through) = (&deferred.rest, deferred.through);
+    let request = &deferred.rest;
+    let through = deferred.through;
     Selection { store, request, bounds: KeyBounds::of(&request.range), through }.add_to(reply, meter).await
 }
 

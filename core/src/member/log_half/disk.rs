@@ -20,7 +20,8 @@ impl LogHalf {
             out.push(LogEffect::Event(MemberEvent::DiskExhausted(is_exhausted)));
             out.push(LogEffect::State(ToStateHalf::HoldRows(is_exhausted)));
         }
-        let (before, after) = (self.shortage, self.disk.shortage());
+        let before = self.shortage;
+        let after = self.disk.shortage();
         self.shortage = after;
         if before.is_some() != after.is_some() {
             out.push(LogEffect::State(ToStateHalf::Short(after.is_some())));

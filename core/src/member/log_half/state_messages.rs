@@ -12,7 +12,8 @@ impl LogHalf {
         match message {
             ToLogHalf::Applied { index, revision, compacted, size, alarms } => {
                 self.applied = index;
-                (self.revision, self.compacted) = (revision, compacted);
+                self.revision = revision;
+                self.compacted = compacted;
                 self.disk.resize(size);
                 self.alarms = alarms;
                 self.consensus.note_state_bytes(size.stored_bytes);

@@ -201,7 +201,9 @@ impl<R: StateReader> Incoming<R> {
                 return out.push(StateEffect::Store(StoreWork::BeginState { state, anew: true }));
             }
         }
-        let (from, last, resumed) = (transfer.from, transfer.snapshot.last, transfer.received.is_some());
+        let from = transfer.from;
+        let last = transfer.snapshot.last;
+        let resumed = transfer.received.is_some();
         out.push(StateEffect::Snapshot(SnapshotEvent::Receiving { from, last, resumed }));
         transfer.heard = now;
         self.begin_run(now, out);
@@ -221,7 +223,9 @@ impl<R: StateReader> Incoming<R> {
     fn fetch(&mut self, now: Monotonic, out: &mut Vec<StateEffect<R>>) {
         let Some(transfer) = &mut self.transfer else { return };
         transfer.ask_at = now + self.limits.retry;
-        let (snapshot, run, after) = (transfer.snapshot.id, transfer.run, transfer.stored.clone());
+        let snapshot = transfer.snapshot.id;
+        let run = transfer.run;
+        let after = transfer.stored.clone();
         send_message(transfer.from, SnapshotMessage::Fetch { snapshot, run, after }, out);
     }
 
@@ -256,7 +260,8 @@ impl<R: StateReader> Incoming<R> {
         if rows.after > transfer.received {
             return self.on_gap(now, out);
         }
-        let (is_news, bytes) = (!rows.rows.is_empty() || rows.last, chunk.body.len());
+        let is_news = !rows.rows.is_empty() || rows.last;
+        let bytes = chunk.body.len();
         if rows.after != transfer.received
             || !is_news
             || !transfer.window.has_room(bytes, self.limits.window_bytes)
@@ -460,7 +465,9 @@ mod tests {
     /// A diverged member asks for a state only while it is not busy, and serves no request meanwhile.
     #[test]
     fn a_silent_sender_delays_the_next_request_only_briefly() {
-        let (limits, start, sender) = (SnapshotLimits::default(), Monotonic::default(), MemberId(2));
+        let limits = SnapshotLimits::default();
+        let start = Monotonic::default();
+        let sender = MemberId(2);
         let snapshot = Snapshot {
             id: SnapshotId { sender, incarnation: Incarnation(1), number: 1 },
             last: LogId { term: Term(1), index: LogIndex(9) },

@@ -74,8 +74,12 @@ impl Sending {
     }
 
     fn begin_run(&mut self, run: u64, after: Option<Position>) {
-        (self.run, self.sent, self.is_whole) = (Some(run), after, false);
-        (self.window, self.next, self.is_asked) = (Window::default(), None, false);
+        self.run = Some(run);
+        self.sent = after;
+        self.is_whole = false;
+        self.window = Window::default();
+        self.next = None;
+        self.is_asked = false;
     }
 
     fn may_read(&self) -> bool {
@@ -295,7 +299,9 @@ fn send<R: StateReader>(
     {
         let bytes = chunk.body.len();
         window.push(through.clone(), bytes);
-        (sending.sent, sending.is_whole, sending.is_asked) = (through, last, false);
+        sending.sent = through;
+        sending.is_whole = last;
+        sending.is_asked = false;
         out.push(StateEffect::Snapshot(SnapshotEvent::SentChunk { to, bytes }));
         send_message(to, SnapshotMessage::Chunk { snapshot, run, chunk }, out);
     } else if core::mem::take(&mut sending.is_asked) {
@@ -319,7 +325,8 @@ mod tests {
             limits: MachineLimits::default(),
         };
         let machine = Machine::open(settings, MemoryStore::default()).unwrap();
-        let (mut outgoing, mut out) = (Outgoing::new(SnapshotLimits::default()), Vec::new());
+        let mut outgoing = Outgoing::new(SnapshotLimits::default());
+        let mut out = Vec::new();
         outgoing.begin(Monotonic::default(), MemberId(2), LogIndex(1), &machine, &mut out);
         assert!(matches!(out[..], [StateEffect::Log(ToLogHalf::SnapshotEnded(MemberId(2)))]), "{out:?}");
         outgoing.check_invariants();

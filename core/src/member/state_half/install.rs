@@ -120,7 +120,8 @@ impl<R: StateReader> StateHalf<R> {
         self.held = Held::default();
         self.unsynced.clear();
         self.sync = SyncProgress { begun_at: last, wanted: self.sync.wanted, ..SyncProgress::default() };
-        (self.synced, self.synced_before) = (last, last);
+        self.synced = last;
+        self.synced_before = last;
         self.unreported_bytes = 0;
         self.is_switching = true;
         out.push(StateEffect::Publish(self.machine.view()));
@@ -140,7 +141,8 @@ impl<R: StateReader> StateHalf<R> {
 
     /// Ends requests whose results are not known any more.
     fn end_unknown_requests(&mut self, out: &mut Vec<StateEffect<R>>) {
-        let (member, incarnation) = (self.machine.member(), self.machine.incarnation());
+        let member = self.machine.member();
+        let incarnation = self.machine.incarnation();
         let applied = self.machine.applied().index;
         let waiting =
             self.committed.iter().flat_map(|entries| entries.iter()).filter(|entry| entry.id.index > applied);

@@ -232,7 +232,8 @@ impl SpaceWriter {
         let roles: Names = Some(roles.into_iter().collect());
         let mut user = User { roles: roles.clone(), ..before.clone() };
         if let Some(password) = password {
-            (user.password, user.password_set) = (password.clone(), self.next_index());
+            user.password = password.clone();
+            user.password_set = self.next_index();
         }
         if user == *before {
             let why = "auth: User not updated. Use grant/revoke/password to update the user.";
@@ -244,7 +245,8 @@ impl SpaceWriter {
 
     fn change_role(&mut self, change: &RoleChange, batch: &mut WriteBatch) -> Result<Changed, AuthError> {
         let RoleChange { name, permissions, grant, revoke } = change;
-        let (path, before) = (roles_path().child(name), self.auth().role(name));
+        let path = roles_path().child(name);
+        let before = self.auth().role(name);
         let is_new = [grant, revoke].into_iter().flatten().all(Permissions::is_empty);
         if !is_new && !permissions.is_empty() {
             return Err(AuthError::Invalid("Role JSON contains both permissions and grant/revoke".into()));

@@ -85,7 +85,8 @@ impl World {
             condition: Condition::Set,
         };
         let request = Request { path: NodePath::parse(path).unwrap(), change: Change::Write(write) };
-        let (access, mut batch) = (Access { writes: true, ..Access::default() }, WriteBatch::default());
+        let access = Access { writes: true, ..Access::default() };
+        let mut batch = WriteBatch::default();
         let done = self.writer.apply_for(caller, access, WallMs(1), FRESH, &request, &mut batch);
         done.map(|event| event.unwrap().index).map_err(|error| error.to_string())
     }
@@ -181,7 +182,8 @@ fn a_user_is_created_with_a_password_and_changed_by_grants() {
     let mut world = World::new();
     let expected = |is_new, roles: &[&str]| Ok(Changed::User { is_new, roles: names(roles) });
     let grant = |grant: &[&str], revoke: &[&str]| {
-        let (grant, revoke) = (names(grant).unwrap(), names(revoke).unwrap());
+        let grant = names(grant).unwrap();
+        let revoke = names(revoke).unwrap();
         AuthChange::User(UserChange { name: "u".into(), grant, revoke, ..UserChange::default() })
     };
     assert_eq!(

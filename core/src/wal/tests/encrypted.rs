@@ -80,7 +80,8 @@ fn exchanged_records_are_detected() {
         }
         let ops = write(&mut planner, &mut disk);
         let Some(WalOp::WriteAt { segment, offset, bytes }) = ops.first() else { panic!("{ops:?}") };
-        let (at, length) = (usize::try_from(*offset).unwrap(), bytes.len() / 2);
+        let at = usize::try_from(*offset).unwrap();
+        let length = bytes.len() / 2;
         disk.files.get_mut(segment).unwrap()[at..at + 2 * length].rotate_left(length);
         disk.recover()
     };

@@ -26,7 +26,9 @@ impl Model {
             Record::Entry(entry) => self.entries.push(entry.clone()),
             Record::Truncate { from } => self.entries.retain(|entry| entry.id.index < *from),
             Record::Install { last, state } => {
-                (self.before, self.state, self.commit) = (*last, *state, self.commit.max(last.index));
+                self.before = *last;
+                self.state = *state;
+                self.commit = self.commit.max(last.index);
                 self.entries.clear();
             }
             Record::State(state) => self.state = *state,
@@ -184,8 +186,8 @@ impl Life {
             if let Some(WalOp::WriteAt { segment, offset, bytes }) = ops.get(done) {
                 let mut whole = self.disk.clone();
                 whole.apply(&ops[done..=done]);
-                let (from, to) =
-                    (usize::try_from(*offset).unwrap(), usize::try_from(*offset).unwrap() + bytes.len());
+                let from = usize::try_from(*offset).unwrap();
+                let to = usize::try_from(*offset).unwrap() + bytes.len();
                 for sector in from / 512..to.div_ceil(512) {
                     let range = sector * 512..((sector + 1) * 512).min(whole.files[segment].len());
                     if !self.chance.next_u64().is_multiple_of(3) {

@@ -159,8 +159,8 @@ fn every_sector_subset_of_a_reused_segment_is_torn() {
         write(&mut planner, &mut disk);
         index += 1;
     }
-    let (current, spare) =
-        (*disk.files.keys().nth(disk.files.len() - 2).unwrap(), *disk.files.keys().last().unwrap());
+    let current = *disk.files.keys().nth(disk.files.len() - 2).unwrap();
+    let spare = *disk.files.keys().last().unwrap();
     assert!(current < spare && disk.files[&spare].iter().any(|byte| *byte != 0));
     let unsynced = vec![entry(1, index, 1_000), entry(1, index + 1, 900)];
     for entry in &unsynced {

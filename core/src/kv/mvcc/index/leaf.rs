@@ -231,7 +231,8 @@ impl PackedLeaf {
         }
         let is_long = key.len() > SHORT_KEY_BYTES_MAX;
         let suffix = if is_long { &[] } else { &key[self.prefix.into()..] };
-        let (start, keys) = (self.start(at), self.len());
+        let start = self.start(at);
+        let keys = self.len();
         self.slots.copy_within(at..keys, at + 1);
         self.slots[at] =
             Slot { end: narrow(start), suffix: narrow(suffix.len()), side: 0, size: size_of_newest(version) };
@@ -248,7 +249,8 @@ impl PackedLeaf {
         let newest = self.entry(at).newest();
         assert!(version.id > newest.id, "{} after {}", version.id, newest.id);
         self.marks.note(Some(&newest), version);
-        let (packed, mut replaced) = (version.pack(), self.run_span(at));
+        let packed = version.pack();
+        let mut replaced = self.run_span(at);
         if replaced.len() + packed.len() > RUN_BYTES_MAX {
             let run = self.bytes[replaced.clone()].to_vec();
             self.edit_side(at, |side| side.history.insert(&run));
@@ -266,7 +268,8 @@ impl PackedLeaf {
 
     /// Removes versions of a key, and the key itself if none is left.
     pub fn remove_versions(&mut self, at: usize, ids: &Range<RevisionId>) {
-        let (record, run) = (self.entry(at), self.run_span(at));
+        let record = self.entry(at);
+        let run = self.run_span(at);
         let span = record.run().span(ids);
         let has_history = record.side().is_some_and(|side| !side.history.is_empty());
         let mut older = None;
@@ -286,10 +289,12 @@ impl PackedLeaf {
     /// Removes the versions that a compaction at `revision` has made unreadable, but at most `limit` of them.
     /// Returns their size.
     pub fn compact(&mut self, revision: Revision, limit: u64) -> Size {
-        let (mut removed, mut kept) = (Size::default(), Marks::<()>::default());
+        let mut removed = Size::default();
+        let mut kept = Marks::<()>::default();
         for at in (0..self.len()).rev() {
             let record = self.entry(at);
-            let (end, mut last) = (record.kept_from(revision), None);
+            let end = record.kept_from(revision);
+            let mut last = None;
             let mut versions = record.versions().peekable();
             while let Some(version) = versions.next_if(|next| next.id < end && removed.versions < limit) {
                 removed += Size::of(&version);
@@ -371,7 +376,8 @@ impl PackedLeaf {
 
     /// Replaces bytes of the buffer, and moves the ends of the records from `at` on.
     fn replace(&mut self, at: usize, old: Range<usize>, parts: &[&[u8]]) {
-        let (before, added) = (self.bytes.len(), parts.iter().map(|part| part.len()).sum::<usize>());
+        let before = self.bytes.len();
+        let added = parts.iter().map(|part| part.len()).sum::<usize>();
         let after = before - old.len() + added;
         if after > self.bytes.capacity() {
             self.bytes.reserve_exact(after - before + SPARE_BYTES);
@@ -502,7 +508,8 @@ impl Leaf for PackedLeaf {
                 record.key_len() > SHORT_KEY_BYTES_MAX,
                 "a misplaced key"
             );
-            let (mut marks, mut before) = (self.marks, None);
+            let mut marks = self.marks;
+            let mut before = None;
             record.versions().for_each(|version| marks.note(before.replace(version).as_ref(), &version));
             assert_eq!(marks, self.marks, "the marks of a leaf miss a version");
         }
@@ -517,7 +524,8 @@ impl Search<[u8]> for PackedLeaf {
         let Some(suffix) = key.strip_prefix(self.prefix()) else {
             return Err(if key < self.prefix() { 0 } else { self.len() });
         };
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             match self.entry(middle).suffix().cmp(suffix) {

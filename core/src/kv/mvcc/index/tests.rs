@@ -128,7 +128,8 @@ impl Both {
                 // Keys with many versions are picked more often.
                 let all: Vec<_> = self.model.iter().flat_map(|key| vec![key; key.1.len()]).collect();
                 let Some((key, versions)) = all.get(key.index(all.len().max(1))).copied() else { return };
-                let (from, to) = (from.get(versions).id, to.get(versions).id);
+                let from = from.get(versions).id;
+                let to = to.get(versions).id;
                 let ids = match from.sub % 3 {
                     0 => from.min(to)..after(from.max(to)),
                     1 => RevisionId::default()..to,
@@ -147,7 +148,8 @@ impl Both {
                 self.model = self.model.split_off(&key);
             }
             Step::Reload => {
-                let (mut writer, mut reader) = (LeafWriter::new(self.index.clone()), LeafReader::default());
+                let mut writer = LeafWriter::new(self.index.clone());
+                let mut reader = LeafReader::default();
                 let mut part = LeafReader::default();
                 loop {
                     let mut piece = Vec::new();
@@ -158,7 +160,8 @@ impl Both {
                     part.read(&piece).expect("a valid piece");
                     // A damaged piece is rejected, or gives a valid index.
                     for at in (0..piece.len()).step_by(piece.len() / 8 + 1) {
-                        let (mut damaged, mut other) = (piece.clone(), LeafReader::default());
+                        let mut damaged = piece.clone();
+                        let mut other = LeafReader::default();
                         damaged[at] ^= 1 << (piece.len() % 8);
                         if other.read(&damaged).is_some() {
                             other.finish().0.check_invariants();
@@ -205,7 +208,8 @@ impl Both {
         assert!(self.index.range(Some(start), end).map(KeyRecord::key).eq(keys()));
         assert!(self.index.range_back(Some(start), end).map(KeyRecord::key).eq(keys().rev()));
         let lengths = || expected().filter_map(|(_, versions)| Some(u64::from(live(versions)?.length)));
-        let (count, entries) = (lengths().count() as u64, expected().count() as u64);
+        let count = lengths().count() as u64;
+        let entries = expected().count() as u64;
         assert_eq!(self.index.measure(Some(start), end), Sum { count, entries, bytes: lengths().sum() });
     }
 }
@@ -259,7 +263,9 @@ fn parts_of_a_checkpoint_are_joined_only_in_their_order() {
     let mut both = Both::default();
     (0..30).for_each(|_| both.push(b"a", first_version(1)));
     (b'b'..b'k').for_each(|key| both.push(&[key], first_version(1)));
-    let (mut writer, mut pieces, mut piece) = (LeafWriter::new(both.index), Vec::new(), Vec::new());
+    let mut writer = LeafWriter::new(both.index);
+    let mut pieces = Vec::new();
+    let mut piece = Vec::new();
     while !writer.write(1, 1, &mut piece) {
         pieces.push(core::mem::take(&mut piece));
     }

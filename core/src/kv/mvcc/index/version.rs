@@ -85,14 +85,16 @@ impl Version {
 
     #[inline]
     pub fn pack(&self) -> Packed {
-        let (mut bytes, mut end) = ([0; PACKED_BYTES_MAX], 0);
+        let mut bytes = [0; PACKED_BYTES_MAX];
+        let mut end = 0;
         let Self { id, length, saved, number, .. } = *self;
         let age = create_base(id, number).wrapping_sub(self.create.0);
         for number in [id.main.0, id.sub.into(), length.into(), saved.into(), number, age, self.lease.0] {
             let mut number = number.cast_unsigned();
             while number >= 0x80 {
                 bytes[end] = number.to_le_bytes()[0] | 0x80;
-                (number, end) = (number >> 7, end + 1);
+                number = number >> 7;
+                end = end + 1;
             }
             bytes[end] = number.to_le_bytes()[0];
             end += 1;
@@ -107,10 +109,12 @@ impl Version {
     #[expect(clippy::cast_possible_truncation, reason = "packed from these types")]
     pub fn unpack(bytes: &mut &[u8]) -> Option<Self> {
         // A start unpacks every version. With a closure, the position would not stay in a register.
-        let (before, mut rest) = (bytes.len(), *bytes);
+        let before = bytes.len();
+        let mut rest = *bytes;
         let main = Revision(take_varint(&mut rest)?.cast_signed());
         let id = RevisionId { main, sub: take_varint(&mut rest)? as u32 };
-        let (length, saved) = (take_varint(&mut rest)? as u32, take_varint(&mut rest)? as u32);
+        let length = take_varint(&mut rest)? as u32;
+        let saved = take_varint(&mut rest)? as u32;
         let number = take_varint(&mut rest)?.cast_signed();
         let create = Revision(create_base(id, number).wrapping_sub(take_varint(&mut rest)?.cast_signed()));
         let lease = LeaseId(take_varint(&mut rest)?.cast_signed());

@@ -146,8 +146,10 @@ impl LeafReader {
         let lengths = piece.split_off(..2 * usize::from(keys)).filter(|_| usize::from(keys) <= KEYS_MAX)?;
         let (lengths, _) = lengths.as_chunks::<2>();
         let mut leaf = PackedLeaf { keys, prefix, ..PackedLeaf::default() };
-        let (mut end, mut before, mut has_long_keys, mut is_sorted) =
-            (usize::from(prefix), None, false, true);
+        let mut end = usize::from(prefix);
+        let mut before = None;
+        let mut has_long_keys = false;
+        let mut is_sorted = true;
         for (at, &[suffix_bytes, run_bytes]) in lengths.iter().enumerate() {
             prefix.checked_add(suffix_bytes)?;
             let (suffix, rest) = piece.get(end..)?.split_at_checked(suffix_bytes.into())?;
