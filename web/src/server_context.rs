@@ -176,7 +176,8 @@ impl ServerContext {
     /// Describes each reservation and gauge that is not zero. There is none once all clients have left.
     #[must_use]
     pub fn in_use(&self) -> Vec<String> {
-        let (limits, counters) = (&self.0.limits, &self.0.metrics.counters);
+        let limits = &self.0.limits;
+        let counters = &self.0.metrics.counters;
         let gauges = [
             ("connected clients", limits.clients.connected().len() as i64),
             ("watch streams", counters.watch_streams.get()),

@@ -321,7 +321,8 @@ impl<B: Backend> Service<B> {
 
     /// Waits for memory for a response with `bytes` of data, which is built as a whole.
     pub(crate) async fn permit(&self, bytes: u64, call: &Call) -> Result<ResponsePermit, ApiError> {
-        let (limits, connection) = (self.server.limits(), call.connection.as_ref());
+        let limits = self.server.limits();
+        let connection = call.connection.as_ref();
         let reserved = match usize::try_from(bytes.saturating_mul(COPIES)).unwrap_or(usize::MAX) {
             _ if bytes <= UNCOUNTED_BYTES as u64 => return Ok(ResponsePermit::default()),
             bytes @ ..=WHOLE_RESPONSE_BYTES => {
@@ -381,7 +382,8 @@ impl<B: Backend> Service<B> {
             },
             false => (None, pending),
         };
-        let (context, mut timeline) = (Context { request_bytes: bytes, ..call.context }, Timeline::default());
+        let context = Context { request_bytes: bytes, ..call.context };
+        let mut timeline = Timeline::default();
         let result = self.backend.propose(command, context, &mut timeline).await;
         step.timeline = Some(timeline);
         step.revision = result.as_ref().ok().and_then(Reply::revision);
@@ -437,7 +439,8 @@ impl<B: Backend> Service<B> {
         consistency: Consistency,
         step: &mut Step<'_>,
     ) -> Result<Arc<View<B::Reader>>, ApiError> {
-        let (call, mut timeline) = (step.call, Timeline::default());
+        let call = step.call;
+        let mut timeline = Timeline::default();
         let view = self.backend.view(consistency, call.context, &mut timeline).await;
         step.revision = view.as_ref().ok().map(|view| view.revision());
         if consistency == Consistency::Linearizable {

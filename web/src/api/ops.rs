@@ -51,7 +51,8 @@ fn version<B: Backend>(service: &Service<B>) -> HttpResponse {
 }
 
 fn variables<B: Backend>(service: &Service<B>) -> HttpResponse {
-    let (raft, view) = (service.backend.status().raft, service.backend.current());
+    let raft = service.backend.status().raft;
+    let view = service.backend.current();
     let leader = raft.leader.map_or_else(|| "0".into(), |leader| leader.to_string());
     HttpResponse::Ok().json(json!({
         "cmdline": std::env::args().collect::<Vec<_>>(),

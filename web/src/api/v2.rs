@@ -168,8 +168,9 @@ async fn read_node<B: Backend, T: Send + 'static>(
     auth::permitted(service, &view, call, path, access).await?;
     let bytes = view.v2_listing_bytes(path, read.recursive);
     let index = view.v2_index();
-    let (path, recursive, bytes_max) =
-        (path.clone(), read.recursive, service.server.options().response_bytes);
+    let path = path.clone();
+    let recursive = read.recursive;
+    let bytes_max = service.server.options().response_bytes;
     let list = move |view: &View<B::Reader>| Ok(view.v2_get(&path, recursive, bytes_max as u64).map(show));
     let WithPermit { response, permit } =
         service.read_whole(view, bytes, call, list).await.map_err(failed)?;

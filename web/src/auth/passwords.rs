@@ -190,8 +190,10 @@ mod tests {
     #[tokio::test]
     async fn many_logins_of_one_client_delay_others_by_one() {
         let limits = Arc::new(Limits::new(Arc::new(Options::default())));
-        let (many, one) = (connect(&limits, [10, 0, 0, 1]), connect(&limits, [10, 0, 0, 2]));
-        let (passwords, done) = (cheap(), AtomicUsize::new(0));
+        let many = connect(&limits, [10, 0, 0, 1]);
+        let one = connect(&limits, [10, 0, 0, 2]);
+        let passwords = cheap();
+        let done = AtomicUsize::new(0);
         let guesses = join_all((0..50).map(async |_| {
             passwords.hash(b"guess".to_vec(), Some(&many)).await.expect("hashed");
             done.fetch_add(1, Ordering::Relaxed);
@@ -209,7 +211,8 @@ mod tests {
     #[tokio::test]
     async fn disconnected_clients_leave_the_password_queue() {
         let limits = Arc::new(Limits::new(Arc::new(Options::default())));
-        let (passwords, gone) = (cheap(), connect(&limits, [10, 0, 0, 1]));
+        let passwords = cheap();
+        let gone = connect(&limits, [10, 0, 0, 1]);
         let working = passwords
             .limits
             .claim(Pool::PasswordTurns, None)

@@ -64,7 +64,8 @@ impl Tokens {
         let Some(json) = self.json() else {
             return Ok(self.simple.issue(auth, user, issuer.0, issuer.1));
         };
-        let (name, revision) = (name.to_owned(), auth.revision());
+        let name = name.to_owned();
+        let revision = auth.revision();
         // A signature can take some milliseconds of processor time.
         passwords.run_queued(connection, move || json.issue(&name, revision)).await?
     }

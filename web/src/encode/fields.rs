@@ -95,9 +95,12 @@ impl Message {
             return self.enclosed(*b"{}", fields);
         }
         encoding::encode_key(number, WireType::LengthDelimited, &mut self.tail);
-        let (part, at, before) = (self.parts.len(), self.tail.len(), self.bytes());
+        let part = self.parts.len();
+        let at = self.tail.len();
+        let before = self.bytes();
         fields(self);
-        let (length, mut varint) = (self.bytes() - before, [0; VARINT_BYTES_MAX]);
+        let length = self.bytes() - before;
+        let mut varint = [0; VARINT_BYTES_MAX];
         encoding::encode_varint(length, &mut &mut varint[..]);
         let varint = &varint[..encoding::encoded_len_varint(length)];
         self.parts_bytes += if part < self.parts.len() { varint.len() as u64 } else { 0 };

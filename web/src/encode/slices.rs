@@ -150,7 +150,8 @@ impl Slices {
         call: Call,
         usual_bytes: usize,
     ) -> Result<(WithPermit<Bytes>, Self), ApiError> {
-        let (limits, connection) = (service.server.limits(), call.connection.as_ref());
+        let limits = service.server.limits();
+        let connection = call.connection.as_ref();
         if let Some(bytes) = self.missing_sort_bytes() {
             self.sorting = Some(limits.claim(Pool::Results, connection).wait_for(bytes).await);
         }
@@ -158,12 +159,14 @@ impl Slices {
         // Other long work must not wait longer for its turn.
         let is_large = self.was_slow && limits.has_idle_turns();
         let bytes_max = usual_bytes * if is_large { LARGE_SLICE_FACTOR } else { 1 };
-        let (bytes, whole_bytes) = ((room / SLICE_PART).clamp(SLICE_BYTES_MIN, bytes_max), self.bytes);
+        let bytes = (room / SLICE_PART).clamp(SLICE_BYTES_MIN, bytes_max);
+        let whole_bytes = self.bytes;
         let bytes = bytes.min(limits.options.slice_bytes_max);
         let bytes = if self.encoder.is_whole { usize::MAX / 2 } else { bytes };
         let most = whole_bytes.min(bytes as u64 + self.encoder.largest_bytes) as usize;
         let mut reserved = limits.reserve_response(connection, most, whole_bytes).await;
-        let (slice_begun, backend) = (now(), service.backend.clone());
+        let slice_begun = now();
+        let backend = service.backend.clone();
         let mut work = Box::pin(async move {
             self.encoder.tail.reserve_exact(most);
             let mut slice = self.read(&backend.current(), bytes).await?;

@@ -30,7 +30,9 @@ fn a_txn_with_every_kind_of_reply_equals_its_message() {
     let txn = |succeeded, responses| OpReply::Txn(TxnReply { revision, succeeded, responses });
     let ops = |ops: Vec<Response>| ops.into_iter().map(|op| pb::ResponseOp { response: Some(op) }).collect();
     for kvs in [vec![], vec![kv(0)], vec![kv(200), kv(20_000)]] {
-        let (all, count, more) = (|| kvs.iter().map(stored).collect(), kvs.len() as i64, kvs.len() > 1);
+        let all = || kvs.iter().map(stored).collect();
+        let count = kvs.len() as i64;
+        let more = kvs.len() > 1;
         let range = RangeReply { revision, kvs: all(), more, count, unread: None };
         let put = PutReply { revision, prev_kv: kvs.first().map(stored), unread: None };
         let delete = DeleteRangeReply { revision, deleted: count, prev_kvs: all(), unread: None };

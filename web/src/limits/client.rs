@@ -62,7 +62,8 @@ struct Known {
 impl Clients {
     /// Counts a connection. The connection owns `calls`, and each of its open calls has a clone.
     pub fn connect(&self, id: ClientId, calls: &Arc<()>) -> Attachment {
-        let (client, key) = (self.get(id), Arc::as_ptr(calls).addr());
+        let client = self.get(id);
+        let key = Arc::as_ptr(calls).addr();
         client.connections.lock().unwrap_or_else(PoisonError::into_inner).insert(key, Arc::downgrade(calls));
         Attachment { client, key }
     }
@@ -98,10 +99,13 @@ mod tests {
 
     #[test]
     fn a_client_has_the_open_calls_of_all_its_connections() {
-        let (clients, id) = (Clients::default(), ClientId::Address(None));
+        let clients = Clients::default();
+        let id = ClientId::Address(None);
         let counts = || Vec::from_iter(clients.connected().iter().map(|of| (of.connections, of.rpcs)));
-        let (one, other) = (Arc::new(()), Arc::new(()));
-        let (first, second) = (clients.connect(id, &one), clients.connect(id, &other));
+        let one = Arc::new(());
+        let other = Arc::new(());
+        let first = clients.connect(id, &one);
+        let second = clients.connect(id, &other);
         let _calls = [&one, &one, &other].map(Arc::clone);
         assert_eq!(counts(), [(2, 3)]);
         drop(first);

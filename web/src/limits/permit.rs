@@ -68,7 +68,8 @@ impl Limits {
     }
 
     pub fn permit(&self, reserved: Reservation) -> ResponsePermit {
-        let (timeout, watchdog) = (self.options.response_timeout, OnceLock::new());
+        let timeout = self.options.response_timeout;
+        let watchdog = OnceLock::new();
         ResponsePermit(Some(Arc::new(Held { reserved, timeout, sent_parts: 0.into(), watchdog })))
     }
 }
@@ -84,10 +85,12 @@ impl ResponsePermit {
 }
 
 async fn watch(watched: Weak<Held>) {
-    let (mut before, mut sent_at) = (None, now());
+    let mut before = None;
+    let mut sent_at = now();
     while let Some(held) = watched.upgrade() {
         let Some(connection) = held.reserved.connection() else { return };
-        let (parts, written) = (held.sent_parts.load(Relaxed), connection.written_bytes());
+        let parts = held.sent_parts.load(Relaxed);
+        let written = connection.written_bytes();
         match before.replace((parts, written)).filter(|before| before.0 == parts) {
             None => sent_at = now(),
             Some(before)

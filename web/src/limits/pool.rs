@@ -118,7 +118,8 @@ impl Limits {
 impl Reservation {
     /// The accounts of the connection, the client, all strangers and the process.
     fn accounts(&self) -> impl Iterator<Item = (&Account, Share)> {
-        let (pool, owner) = (self.pool as usize, self.owner.as_ref());
+        let pool = self.pool as usize;
+        let owner = self.owner.as_ref();
         let of_connection = owner.map(|(connection, _)| (&connection.accounts()[pool], Share::TimesFree(1)));
         let of_client = owner.map(|(_, client)| (&client.accounts[pool], Share::TimesFree(CLIENT_FACTOR)));
         let of_strangers =
@@ -205,7 +206,8 @@ impl Reservation {
     }
 
     async fn wait_in_line(self, amount: usize) -> Self {
-        let (waiters, mut places) = (&self.limits.waiters[self.pool as usize], Vec::new());
+        let waiters = &self.limits.waiters[self.pool as usize];
+        let mut places = Vec::new();
         let _counted = Arc::clone(&waiters.count);
         for level @ (account, _) in self.accounts() {
             let entered = timer_now();
@@ -243,7 +245,8 @@ impl Reservation {
 
     /// The time that the owner has to make progress: `longest`, or less if other connections are stuck.
     pub fn patience(&self, longest: Duration) -> impl Future<Output = ()> + Send + use<> {
-        let (mut this, end) = (self.empty(), timer_now() + longest);
+        let mut this = self.empty();
+        let end = timer_now() + longest;
         this.pool = if self.pool == Pool::Spare { Pool::Responses } else { self.pool };
         let is_stuck = |account: &Account| account.is_stuck.load(SeqCst) && account.line.try_lock().is_err();
         async move {

@@ -124,8 +124,8 @@ mod tests {
 
     #[test]
     fn only_the_latest_clients_are_counted() {
-        let (rejections, user) =
-            (Rejections::default(), |id| ClientId::User(quorate_core::kv::auth::UserId(id)));
+        let rejections = Rejections::default();
+        let user = |id| ClientId::User(quorate_core::kv::auth::UserId(id));
         (0..1_000).chain([999]).for_each(|id| rejections.add(Limit::TxnOps, Some(user(id))));
         let by_client = rejections.by_client();
         assert_eq!(

@@ -32,8 +32,10 @@ async fn no_connection_and_no_client_gets_a_whole_pool() {
 
 #[tokio::test(start_paused = true)]
 async fn connections_take_turns_even_if_one_is_not_polled() {
-    let (limits, order) = (limits(), Mutex::new(String::new()));
-    let (connections, all) = ([1, 1].map(|client| connect(&limits, client)), fill(&limits, 1));
+    let limits = limits();
+    let order = Mutex::new(String::new());
+    let connections = [1, 1].map(|client| connect(&limits, client));
+    let all = fill(&limits, 1);
     let all = (all, fill(&limits, 1));
     let mut forgotten = Box::pin(limits.claim(Pool::Responses, Some(&connect(&limits, 1))).wait_for(1));
     assert!((&mut forgotten).now_or_never().is_none());
@@ -57,7 +59,8 @@ async fn patience_ends_early_only_if_another_connection_is_stuck() {
     let join = |()| tokio::spawn(limits.claim(Pool::Responses, Some(&connect(&limits, 1))).wait_for(1));
     let _line = [(); 9].map(join);
     assert!(!ends_early(&held[2]).await && !ends_early(&held[2]).await);
-    let (stalled, moved) = (held[0].split_off(7), sleep(STUCK_AFTER * 3 / 4).map(|()| held[1].clear()));
+    let stalled = held[0].split_off(7);
+    let moved = sleep(STUCK_AFTER * 3 / 4).map(|()| held[1].clear());
     assert!(tokio::join!(ends_early(&stalled), moved).0, "the line has moved, but is not empty");
 }
 
@@ -94,7 +97,8 @@ fn strangers_share_one_small_part_but_take_turns_for_logins() {
 
 #[tokio::test]
 async fn endless_work_takes_turns_and_ends_when_its_caller_leaves() {
-    let (limits, (alive, mut all_ended)) = (limits(), tokio::sync::mpsc::channel::<()>(1));
+    let limits = limits();
+    let (alive, mut all_ended) = tokio::sync::mpsc::channel::<()>(1);
     let run = |work| Arc::clone(&limits).in_turns(None, u64::MAX, work);
     let endless = |alive| {
         std::future::poll_fn(move |context| {

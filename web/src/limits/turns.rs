@@ -34,7 +34,8 @@ impl Limits {
         mut work: futures::future::BoxFuture<'static, T>,
     ) -> impl Future<Output = T> + Send {
         spawned(Box::pin(async move {
-            let (woken, mut number) = (Arc::new(Woken(Notify::new())), 0);
+            let woken = Arc::new(Woken(Notify::new()));
+            let mut number = 0;
             loop {
                 let turns = if number < first_bulk { 1 } else { BULK_TURNS };
                 let turn = self.claim(Pool::Turns, connection.as_ref()).wait_for(turns).await;

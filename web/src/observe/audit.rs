@@ -72,7 +72,8 @@ impl AuditLog {
     /// `reads`: whether reads are logged, too.
     #[must_use]
     pub fn new(reads: bool, registry: &mut Registry) -> Self {
-        let (lines, lost) = (Counter::default(), Counter::default());
+        let lines = Counter::default();
+        let lost = Counter::default();
         registry.register(
             "quorate_audit_lines",
             "Lines of the audit log, including lost lines",

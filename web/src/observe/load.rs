@@ -88,7 +88,9 @@ impl Load {
         let number = now.as_secs() / PERIOD_S;
         let period = &mut shard.get_or_insert_default()[number as usize % PERIODS];
         if period.first.is_none() || period.number < number {
-            (period.number, period.first, period.total) = (number, Some(now), Counts::default());
+            period.number = number;
+            period.first = Some(now);
+            period.total = Counts::default();
             period.prefixes.clear();
             period.clients.clear();
         }
@@ -96,7 +98,8 @@ impl Load {
         keys.visit(outcome, &mut |_, counts| whole += counts);
         whole.requests = u64::from(!matches!(outcome, Outcome::Events(_)));
         period.total += whole;
-        let (request, writes) = (period.total.requests, whole.written_bytes > 0);
+        let request = period.total.requests;
+        let writes = whole.written_bytes > 0;
         period.clients.add(&sender, sender.digest(self.seed), request, writes, whole);
         keys.visit(outcome, &mut |prefix, counts| {
             period.prefixes.add(prefix, prefix.digest(self.seed), request, writes, counts);
@@ -131,7 +134,9 @@ impl Load {
         sketch: impl Fn(&Period) -> &Sketch<L>,
         name: impl Fn(&L) -> (String, bool),
     ) -> (Row, Vec<Row>) {
-        let (mut total, mut first, mut sums) = (Counts::default(), now, HashMap::<L, Counts>::new());
+        let mut total = Counts::default();
+        let mut first = now;
+        let mut sums = HashMap::<L, Counts>::new();
         for shard in &self.shards {
             // A worker may wait for this lock, so the entries are only copied under it.
             let mut entries = Vec::new();
@@ -217,7 +222,8 @@ mod tests {
             }
         }
         let by = |by| load.ranking_at(Duration::ZERO, by, &Auth::default()).prefixes;
-        let (asked, written) = (by(Measure::Requests), by(Measure::Written));
+        let asked = by(Measure::Requests);
+        let written = by(Measure::Written);
         assert_eq!((asked[0].name.as_str(), asked.len()), ("/busy/", ranking::RANKED_MAX));
         assert!((4_900..=5_000).contains(&asked[0].requests), "{:?}", asked[0]);
         assert_eq!((written[0].name.as_str(), written.len()), ("/writer/", 1));

@@ -285,10 +285,13 @@ impl Observations {
 
     /// Counts slow requests for the timeline.
     pub fn count_slow(&self, took: Duration) {
-        let (at_ms, took_ms, mut recent) = (now_ms(), milliseconds(took), self.recent());
+        let at_ms = now_ms();
+        let took_ms = milliseconds(took);
+        let mut recent = self.recent();
         match recent.slow_periods.back_mut().filter(|last| at_ms.abs_diff(last.at_ms) < SLOW_PERIOD_MS) {
             Some(TimedEvent { event: Event::SlowRequests { count, longest_ms }, .. }) => {
-                (*count, *longest_ms) = (*count + 1, took_ms.max(*longest_ms));
+                *count = *count + 1;
+                *longest_ms = took_ms.max(*longest_ms);
             }
             _ => {
                 let event = Event::SlowRequests { count: 1, longest_ms: took_ms };
@@ -352,7 +355,8 @@ impl Observations {
 
     /// All syncs so far, and the number of calls of [`Self::wal_progressed`].
     pub(crate) fn wal_totals(&self) -> (Timed, u64) {
-        let (count, sum_us) = (self.0.sync_count.load(Relaxed), self.0.sync_sum_us.load(Relaxed));
+        let count = self.0.sync_count.load(Relaxed);
+        let sum_us = self.0.sync_sum_us.load(Relaxed);
         (Timed { count: count as u64, sum_ms: sum_us as f64 / 1e3 }, self.0.wal_progress.load(Relaxed))
     }
 

@@ -122,11 +122,14 @@ impl Spans {
 
     /// Adds a span for each phase of a request that ends now.
     pub fn add_phases(&self, took: Duration, timeline: Timeline, is_read: bool) {
-        let (source, context) = (&self.source, self.operation.as_ref().unwrap_or(&self.rpc));
-        let (ended, end) = ((source.now)(), SystemTime::now());
+        let source = &self.source;
+        let context = self.operation.as_ref().unwrap_or(&self.rpc);
+        let ended = (source.now)();
+        let end = SystemTime::now();
         let begun = Monotonic(ended.0.saturating_sub(took));
         let phases = timeline.phases(begun, ended);
-        let (accepted, decided) = (begun + phases.queue, begun + phases.queue + phases.log);
+        let accepted = begun + phases.queue;
+        let decided = begun + phases.queue + phases.log;
         let at = |time: Monotonic| end.checked_sub(ended.since(time)).unwrap_or(end);
         let begin = |parent: &Context, name: &'static str, from| {
             let builder = SpanBuilder::from_name(name).with_start_time(at(from));

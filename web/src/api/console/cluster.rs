@@ -50,7 +50,8 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
     let is_root = service.require_root(&call).is_ok();
     let unstarted =
         members.iter().filter(|member| member.client_urls.is_empty()).map(|member| member.id).collect();
-    let (alarms, auto_join) = (view.alarms().to_vec(), service.server.options().auto_join);
+    let alarms = view.alarms().to_vec();
+    let auto_join = service.server.options().auto_join;
     let verdict = judge(&Evidence { health: &health, alarms, unstarted, is_root, auto_join });
     let members = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
     let members = members.map(|(member, report)| {
@@ -116,7 +117,8 @@ pub(super) async fn move_leader<B: Backend>(
     call: Call,
 ) -> Served {
     service.require_root(&call)?;
-    let (leader, members) = (service.backend.status().raft.leader, service.backend.current().members());
+    let leader = service.backend.status().raft.leader;
+    let members = service.backend.current().members();
     let leader = members.iter().find(|member| Some(member.id) == leader).ok_or(RequestError::NoLeader)?;
     reports::transfer(&service, leader, request.target).await.map_err(ApiError::NotTransferred)?;
     Ok(WithPermit::free(json!({})))

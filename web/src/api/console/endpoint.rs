@@ -55,7 +55,8 @@ where
 
 fn resource<B: Backend>(path: &'static str, service: Service<B>, serve: Serve) -> Resource {
     let post = move |request: HttpRequest, payload: Payload| {
-        let (service, serve) = (service.clone(), Rc::clone(&serve));
+        let service = service.clone();
+        let serve = Rc::clone(&serve);
         async move {
             let mut response = match respond(&service, path, &request, payload, &serve).await {
                 Ok(response) => json_response(response),

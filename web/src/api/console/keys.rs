@@ -71,9 +71,11 @@ pub(super) async fn past<B: Backend>(service: Service<B>, request: PastRequest, 
     let PastRequest { prefix, revision, flat, from } = request;
     let (view, permit) = page_view(&service, &call).await?;
     let scope = view.scope(call.context.caller, prefix.0)?;
-    let (is_complete, compact_revision) = (scope.is_complete(), view.compact_revision());
+    let is_complete = scope.is_complete();
+    let compact_revision = view.compact_revision();
     let shown = revision.filter(|revision| revision.0 > 0).unwrap_or(view.revision());
-    let (past, separator) = (revision.map_or(Past::Deleted, Past::At), (!flat).then_some(SEPARATOR));
+    let past = revision.map_or(Past::Deleted, Past::At);
+    let separator = (!flat).then_some(SEPARATOR);
     let read = move |view: &View<B::Reader>| view.past(&scope, past, separator, from.0);
     let slice = service.read(view, u64::MAX, &call, read).await?;
     let observations = service.server.observations();

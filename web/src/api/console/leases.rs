@@ -28,7 +28,8 @@ audited!("console/leases" LeasesRequest: READS);
 
 pub(super) async fn list<B: Backend>(service: Service<B>, request: LeasesRequest, call: Call) -> Served {
     let (view, permit) = page_view(&service, &call).await?;
-    let (caller, from) = (call.context.caller, request.from.map_or(LeaseId(i64::MIN), |from| from.0));
+    let caller = call.context.caller;
+    let from = request.from.map_or(LeaseId(i64::MIN), |from| from.0);
     let page = service.read(view, u64::MAX, &call, move |view| view.lease_page(caller, from)).await?;
     let remaining = remaining_s(&service, page.leases.iter().map(|lease| lease.id), &call).await;
     let leases = page.leases.into_iter().zip(remaining).map(|(lease, remaining_s)| {

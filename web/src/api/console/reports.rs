@@ -166,7 +166,9 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
 }
 
 fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
-    let (status, view, now_ms) = (service.backend.status(), service.backend.current(), now_ms());
+    let status = service.backend.status();
+    let view = service.backend.current();
+    let now_ms = now_ms();
     let observations = service.server.observations();
     let (fsync_median_us, fsync_longest_us) = observations.syncs_us().unzip();
     Report {
@@ -206,7 +208,8 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
 }
 
 fn symptoms<B: Backend>(service: &Service<B>, quota_bytes: i64) -> Symptoms {
-    let (view, load) = (service.backend.current(), service.server.load());
+    let view = service.backend.current();
+    let load = service.server.load();
     let raft = service.backend.status().raft;
     let age_ms = now_ms().saturating_sub(view.lineage().began.0);
     Symptoms {

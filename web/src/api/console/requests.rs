@@ -26,7 +26,8 @@ audited!("console/requests" RequestsRequest: READS);
 
 pub(super) async fn list<B: Backend>(service: Service<B>, _: RequestsRequest, call: Call) -> Served {
     service.require_root(&call)?;
-    let (view, limits) = (service.backend.current(), service.server.limits());
+    let view = service.backend.current();
+    let limits = service.server.limits();
     let by_limit = limits.rejections.by_limit().filter(|(_, count)| *count > 0);
     let by_limit = by_limit.map(|(limit, count)| json!({ "limit": limit.name(), "count": count }));
     let by_client = limits.rejections.by_client().into_iter().map(|((id, limit), rejected)| {

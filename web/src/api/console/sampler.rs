@@ -31,7 +31,8 @@ const OVERLOAD: [Limit; 12] = [
 /// Records the samples of this member, and never returns. `memory_bytes` returns its resident memory.
 pub async fn keep_samples<B: Backend>(backend: B, server: ServerContext, memory_bytes: fn() -> Option<u64>) {
     // Steps follow the wall clock of the start, so that all members read their counters at the same times.
-    let (started_ms, started) = (now_ms(), timer_now());
+    let started_ms = now_ms();
+    let started = timer_now();
     let mut committed = backend.status().raft.committed;
     loop {
         let raft = backend.status().raft;
@@ -40,14 +41,17 @@ pub async fn keep_samples<B: Backend>(backend: B, server: ServerContext, memory_
         server.observations().sample_revision(backend.current().revision(), is_current);
         committed = raft.committed;
         let at_ms = started_ms + milliseconds(timer_now().duration_since(started));
-        let (reading, pings) = (read(&backend, &server, at_ms, memory_bytes()), pings(&backend));
+        let reading = read(&backend, &server, at_ms, memory_bytes());
+        let pings = pings(&backend);
         server.observations().samples().add(reading, pings);
         sleep(Duration::from_millis(FINE_STEP_MS - at_ms % FINE_STEP_MS)).await;
     }
 }
 
 fn read<B: Backend>(backend: &B, server: &ServerContext, at_ms: u64, memory_bytes: Option<u64>) -> Reading {
-    let (status, metrics, rejections) = (backend.status(), server.metrics(), &server.limits().rejections);
+    let status = backend.status();
+    let metrics = server.metrics();
+    let rejections = &server.limits().rejections;
     let [writes, reads] =
         metrics.durations.totals().map(|(count, sum_s)| Timed { count, sum_ms: sum_s * 1e3 });
     let (syncs, wal_progress) = server.observations().wal_totals();

@@ -58,7 +58,8 @@ pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchReques
         sleep_until(until).await;
     }
     let view = service.view(Consistency::Serializable, &call).await?;
-    let (scope, begun) = (view.scope(call.context.caller, prefix.0)?, timer_now());
+    let scope = view.scope(call.context.caller, prefix.0)?;
+    let begun = timer_now();
     let search = move |view: &View<B::Reader>| {
         let (slice, cpu) = in_background(|| view.search(&scope, in_values, cursor, &mut finder(&text)))?;
         Ok((slice?, cpu))
@@ -104,7 +105,8 @@ fn in_background<T: Send>(work: impl FnOnce() -> T + Send) -> Result<(T, Duratio
 
 /// Finds `text`. If it has no capital letter, it also matches capital letters of ASCII.
 fn finder(text: &str) -> impl FnMut(&[u8]) -> Option<usize> {
-    let (finder, ignores_case) = (Finder::new(text), !text.bytes().any(|byte| byte.is_ascii_uppercase()));
+    let finder = Finder::new(text);
+    let ignores_case = !text.bytes().any(|byte| byte.is_ascii_uppercase());
     let mut lowered = Vec::new();
     move |searched| {
         if !ignores_case {

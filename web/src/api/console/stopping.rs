@@ -54,7 +54,8 @@ impl Health<'_> {
         let others = voters.iter().copied().filter(|id| *id != member);
         let problem = |id| Some(format!(" {} {}.", (self.name)(id), self.problem(id, leader, commit_index)?));
         let problems: Vec<String> = others.clone().filter_map(problem).collect();
-        let (left, needed) = (voters.len() - 1 - problems.len(), voters.len() / 2 + 1);
+        let left = voters.len() - 1 - problems.len();
+        let needed = voters.len() / 2 + 1;
         let mut reason =
             format!("Without it, {left} of {} voters are ready; the cluster needs {needed}.", voters.len());
         reason.extend(problems);

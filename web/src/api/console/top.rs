@@ -31,7 +31,8 @@ pub(super) async fn list<B: Backend>(service: Service<B>, request: TopRequest, c
     let view = service.backend.current();
     // The users may have changed in the meantime.
     view.auth().check_root(call.context.caller)?;
-    let (mut parts, mut missing) = (Vec::new(), Vec::new());
+    let mut parts = Vec::new();
+    let mut missing = Vec::new();
     for member in view.members() {
         let Some(report) = reports.get(&member.id) else { continue };
         let error = match report.as_ref().map(|report| report.ranking.as_ref()) {

@@ -25,8 +25,10 @@ audited!("console/session" SessionRequest: READS);
 /// Reads only this member's own state, so it also answers without a leader.
 pub(super) async fn session<B: Backend>(service: Service<B>, _: SessionRequest, call: Call) -> Served {
     service.require_user(&call)?;
-    let (view, raft) = (service.backend.current(), service.backend.status().raft);
-    let (auth, options) = (view.auth(), service.server.options());
+    let view = service.backend.current();
+    let raft = service.backend.status().raft;
+    let auth = view.auth();
+    let options = service.server.options();
     let user = match call.context.caller {
         Caller::User(id) | Caller::OldToken(id) => auth.name_of(id),
         Caller::Anonymous | Caller::InvalidToken => None,
@@ -60,7 +62,8 @@ audited!("console/users" UsersRequest: READS);
 /// Root sees all users and roles. Other users see themselves and their own roles.
 pub(super) async fn list<B: Backend>(service: Service<B>, _: UsersRequest, call: Call) -> Served {
     service.require_user(&call)?;
-    let (view, caller) = (service.backend.current(), call.context.caller);
+    let view = service.backend.current();
+    let caller = call.context.caller;
     view.check_not_diverged()?;
     let bytes = view.auth().bytes();
     let read = move |view: &View<B::Reader>| Ok(visible(view.auth(), caller));

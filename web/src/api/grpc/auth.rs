@@ -56,7 +56,8 @@ impl<B: Backend> Service<B> {
         let view = self.view(Consistency::Linearizable, call).await?;
         let auth = view.auth();
         let user = self.check_password(auth, &request.name, request.password, call).await?;
-        let (passwords, connection) = (self.server.passwords(), call.connection.as_ref());
+        let passwords = self.server.passwords();
+        let connection = call.connection.as_ref();
         let member = self.backend.status().raft.member;
         let issuer = (member, self.backend.time_of(member));
         let token =
@@ -80,7 +81,8 @@ impl<B: Backend> Service<B> {
             return Err(ApiError::PasswordForNoPasswordUser);
         }
         let hash = user.and_then(|user| user.password_hash.clone());
-        let (passwords, connection) = (self.server.passwords(), call.connection.as_ref());
+        let passwords = self.server.passwords();
+        let connection = call.connection.as_ref();
         let is_right = passwords.verify(password.into_bytes(), hash, connection).await?;
         let Some(user) = user.filter(|_| is_right) else {
             self.server.events().failed_login(call.address(), Some(name), WRONG_LOGIN);

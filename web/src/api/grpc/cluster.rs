@@ -38,7 +38,8 @@ impl<B: Backend> Service<B> {
     ) -> Result<pb::MemberAddResponse, ApiError> {
         self.admit_root(call)?;
         let peer_urls = peer_urls(&request.peer_ur_ls)?;
-        let (id, learner) = (self.backend.new_member_id(&peer_urls), request.is_learner);
+        let id = self.backend.new_member_id(&peer_urls);
+        let learner = request.is_learner;
         let members = self
             .reconfigure(MembershipChange::Add { member: id, peer_urls: peer_urls.clone(), learner }, call)
             .await?;

@@ -175,7 +175,8 @@ fn compare_target(target: pb::compare::CompareTarget, value: Option<TargetUnion>
 /// As in etcd, an empty key means the smallest possible one.
 pub(crate) fn watch_request(request: pb::WatchCreateRequest) -> WatchRequest {
     let filtered = |filter: FilterType| request.filters.contains(&filter.into());
-    let (no_put, no_delete) = (filtered(FilterType::Noput), filtered(FilterType::Nodelete));
+    let no_put = filtered(FilterType::Noput);
+    let no_delete = filtered(FilterType::Nodelete);
     let key = if request.key.is_empty() { Bytes::from_static(b"\0") } else { request.key };
     WatchRequest {
         range: KeyRange { key, end: request.range_end },

@@ -109,7 +109,8 @@ impl<B: Backend> Service<B> {
     /// Streams the current leader and its successors.
     pub(crate) fn observe(&self, request: &LeaderRequest, call: &Call) -> Result<LeaderResponses, ApiError> {
         self.admit(call, false)?;
-        let (name, observation) = (request.name.clone(), Observation::new(&request.name));
+        let name = request.name.clone();
+        let observation = Observation::new(&request.name);
         let leaders = Leaders { service: self.clone(), call: call.clone(), name, observation, changes: None };
         let state = (leaders, Leaderless::of(self, call), self.server.stopping());
         let responses = stream::try_unfold(state, |(mut leaders, mut leaderless, mut stopping)| async move {

@@ -64,14 +64,15 @@ impl<B: Backend> Service<B> {
         reply_bytes: u64,
         call: &Call,
     ) -> Result<OpReply, ApiError> {
-        let (limits, connection) = (self.server.limits(), call.connection.as_ref());
+        let limits = self.server.limits();
+        let connection = call.connection.as_ref();
         let room = limits.claim(Pool::Responses, connection).room().max(UNCOUNTED_BYTES);
         let meter = Meter::new(INLINE_BYTES, reply_bytes.min(room as u64));
         if let Some(reply) = view.read(&op, meter).now_or_never() {
             return Ok(reply?);
         }
-        let (sort_bytes, meter) =
-            (view.sort_bytes(&op), Meter::new(SLICE_BYTES, reply_bytes.min(UNCOUNTED_BYTES as u64)));
+        let sort_bytes = view.sort_bytes(&op);
+        let meter = Meter::new(SLICE_BYTES, reply_bytes.min(UNCOUNTED_BYTES as u64));
         // Many lists that begin together would otherwise take all processors to add up their sizes.
         let estimated_bytes = Self::estimate_reply_bytes(&view, &op).unwrap_or(0);
         let read = async move { view.read(&op, meter).await }.boxed();
@@ -139,7 +140,9 @@ impl<B: Backend> Service<B> {
         let mut step = Step::begin(&self.server, call, None).with_keys(Keys::at(&range.range.key));
         let view = self.range_view(&range, &mut step).await?;
         let revision = if range.revision.0 > 0 { range.revision } else { view.revision() };
-        let (backend, caller, keys) = (self.backend.clone(), call.context.caller, range.range.clone());
+        let backend = self.backend.clone();
+        let caller = call.context.caller;
+        let keys = range.range.clone();
         let reply = step.end(self.evaluate(view, Op::Range(range), 0, call).await, Outcome::of_op)?;
         let OpReply::Range(reply) = reply else { unreachable!("the reply to a range") };
         let message = Message::of_range_stream(self.header(reply.revision), reply);
@@ -191,7 +194,8 @@ impl<B: Backend> Service<B> {
         let sort_bytes =
             reply.deferred().iter().filter_map(|range| Some(range.unread.as_ref()?.sort_bytes())).max();
         let Some(sort_bytes) = sort_bytes else { return Ok(reply) };
-        let (view, meter) = (self.backend.current(), Meter::new(SLICE_BYTES, UNCOUNTED_BYTES as u64));
+        let view = self.backend.current();
+        let meter = Meter::new(SLICE_BYTES, UNCOUNTED_BYTES as u64);
         self.read_in_turns(
             sort_bytes as usize,
             0,

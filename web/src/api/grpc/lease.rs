@@ -70,10 +70,12 @@ impl<B: Backend> Service<B> {
         call: &Call,
     ) -> Result<KeepAliveResponses, ApiError> {
         self.admit(call, false)?;
-        let (service, call) = (self.clone(), call.clone());
+        let service = self.clone();
+        let call = call.clone();
         let responses = requests
             .map(move |request| {
-                let (service, call) = (service.clone(), call.clone());
+                let service = service.clone();
+                let call = call.clone();
                 async move {
                     let request = request?;
                     let record = call.record.of_request(&request).unwrap_or_default();
@@ -157,7 +159,8 @@ impl<B: Backend> Service<B> {
         let view = self.backend.current();
         view.check_not_diverged()?;
         let header = self.header(view.revision());
-        let (bytes, caller) = (view.lease_count() * LEASE_BYTES, call.context.caller);
+        let bytes = view.lease_count() * LEASE_BYTES;
+        let caller = call.context.caller;
         let list = move |view: &View<B::Reader>| {
             let mut leases = Vec::new();
             for (lease, _) in view.leases() {

@@ -159,7 +159,8 @@ pub(super) struct Changes<B> {
 impl<B: Backend> Changes<B> {
     pub fn open(service: &Service<B>, call: &Call) -> Self {
         let (sender, receiver) = service.backend.watch(call.context);
-        let (backend, caller) = (service.backend.clone(), call.context.caller);
+        let backend = service.backend.clone();
+        let caller = call.context.caller;
         Self { backend, caller, sender, receiver, events: VecDeque::new(), unread: None, taken_bytes: 0 }
     }
 
@@ -179,7 +180,8 @@ impl<B: Backend> Changes<B> {
                 return Ok(Some(event));
             }
             if let Some((revision, unread)) = self.unread.as_mut().filter(|(_, unread)| unread.bytes() > 0) {
-                let (view, mut meter) = (self.backend.current(), Meter::new(INLINE_BYTES, 0));
+                let view = self.backend.current();
+                let mut meter = Meter::new(INLINE_BYTES, 0);
                 match view.read_events(unread, INLINE_BYTES, &mut meter).await {
                     Err(RequestError::ReadTooSlowly) => return Ok(None),
                     events => self.events.extend(events?.into_iter().map(|event| (*revision, event))),

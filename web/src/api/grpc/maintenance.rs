@@ -96,7 +96,8 @@ impl<B: Backend> Service<B> {
     /// index.
     pub(crate) async fn hash(&self, call: &Call) -> Result<pb::HashResponse, ApiError> {
         self.admit_root(call)?;
-        let (view, begun) = (self.backend.current(), Instant::now());
+        let view = self.backend.current();
+        let begun = Instant::now();
         let hash = u32::try_from(view.digest() & u128::from(u32::MAX)).expect("the lowest 32 bits");
         self.server.metrics().durations.hashes.observe(begun.elapsed().as_secs_f64());
         Ok(pb::HashResponse { header: self.header(view.revision()), hash })
@@ -110,7 +111,8 @@ impl<B: Backend> Service<B> {
         self.admit_root(call)?;
         let view = self.backend.current();
         let current = view.revision();
-        let (begun, meter) = (Instant::now(), Meter::new(SLICE_BYTES, 0));
+        let begun = Instant::now();
+        let meter = Meter::new(SLICE_BYTES, 0);
         let work = async move { view.hash_kv_in_slices(Revision(request.revision), meter).await };
         let hash = call.in_turns(&self.server, first_bulk_slice(0), Box::pin(work)).await??;
         self.server.metrics().durations.hashes_by_revision.observe(begun.elapsed().as_secs_f64());

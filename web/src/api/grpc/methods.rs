@@ -183,8 +183,8 @@ where
             call.record.set_request(&request);
             Ok(serve(service, request, call).boxed())
         };
-        let (service, may_be_long) =
-            (Arc::clone(&service), message.len() > INLINE_FIELDS && Q::METHOD == pb::TxnRequest::METHOD);
+        let service = Arc::clone(&service);
+        let may_be_long = message.len() > INLINE_FIELDS && Q::METHOD == pb::TxnRequest::METHOD;
         let fields =
             if may_be_long { txn_fields(&message, service.server.options().fields_max()) } else { 0 };
         if fields <= INLINE_FIELDS {
@@ -204,7 +204,8 @@ fn long_txn<B: Backend>(
     call: Call,
     begin: Begin<B>,
 ) -> Responding {
-    let (size, serving) = ((message.len(), fields), Arc::clone(&service));
+    let size = (message.len(), fields);
+    let serving = Arc::clone(&service);
     let serve = move |call| async move { begin(serving, message, call)?.await }.boxed();
     Box::pin(async move { service.serve_long(call, size, serve).await })
 }

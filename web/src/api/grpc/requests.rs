@@ -117,7 +117,10 @@ impl Requests {
 
     /// Discards everything that the client has sent or still sends.
     fn close(&mut self) {
-        (self.body, self.unread, self.message, self.timer) = (None, Bytes::new(), Vec::new(), None);
+        self.body = None;
+        self.unread = Bytes::new();
+        self.message = Vec::new();
+        self.timer = None;
         self.prefix_bytes = 0;
     }
 
@@ -126,7 +129,8 @@ impl Requests {
         loop {
             if let Some(waiting) = &mut self.waiting {
                 self.reserved = Some(ready!(waiting.poll_unpin(context)));
-                (self.waiting, self.timer) = (None, None);
+                self.waiting = None;
+                self.timer = None;
             }
             match self.take_message()? {
                 Some(message) => return Poll::Ready(Ok(Some(message))),
@@ -140,7 +144,8 @@ impl Requests {
                     self.unread = frame.into_data().unwrap_or_default();
                     self.progress_bytes += self.unread.len();
                     if self.progress_bytes >= PROGRESS_BYTES {
-                        (self.timer, self.progress_bytes) = (None, 0);
+                        self.timer = None;
+                        self.progress_bytes = 0;
                     }
                 }
                 Poll::Ready(Some(Err(_))) => return Poll::Ready(Err(ApiError::ClientDisconnected)),
@@ -183,7 +188,9 @@ impl Requests {
         if self.message.len() < self.length() {
             return Ok(None);
         }
-        (self.prefix_bytes, self.timer, self.progress_bytes) = (0, None, 0);
+        self.prefix_bytes = 0;
+        self.timer = None;
+        self.progress_bytes = 0;
         let message = std::mem::take(&mut self.message);
         Ok(Some(if self.prefix[0] == 0 { message.into() } else { self.decompress(&message)? }))
     }
@@ -197,7 +204,8 @@ impl Requests {
     /// Checks a complete prefix, and reserves memory for its message.
     fn begin_message(&mut self) -> Result<(), ApiError> {
         self.server.metrics().rpcs.received(self.rpc);
-        let (length, limit) = (self.length(), self.server.options().receive_bytes());
+        let length = self.length();
+        let limit = self.server.options().receive_bytes();
         if length > limit {
             return Err(ApiError::ReceivedTooLarge { bytes: length as u64, limit });
         }
@@ -208,8 +216,8 @@ impl Requests {
             flag => return Err(ApiError::UnknownMessageFlag(flag)),
         }
         // The real size of a compressed message is not known yet.
-        let (bytes, window) =
-            (if self.prefix[0] == 0 { length } else { limit }, self.server.options().stream_window_bytes());
+        let bytes = if self.prefix[0] == 0 { length } else { limit };
+        let window = self.server.options().stream_window_bytes();
         if bytes <= UNCOUNTED_BYTES {
             return Ok(());
         }
@@ -244,7 +252,8 @@ impl Requests {
 /// Counts the fields in the ops and compares of a `TxnRequest`, up to one more than `most`. Decodes nothing.
 pub(super) fn txn_fields(message: &[u8], most: usize) -> usize {
     // Each with whether it is a txn, or else an op.
-    let (mut open, mut fields) = (vec![(message, true)], 0);
+    let mut open = vec![(message, true)];
+    let mut fields = 0;
     while let Some((mut rest, is_txn)) = open.pop() {
         while let Ok((field, wire_type)) = decode_key(&mut rest) {
             let mut content = rest;
@@ -292,7 +301,8 @@ mod tests {
         let body = Body::new(http_body_util::StreamBody::new(stream::iter(frames)));
         let server = ServerContext::new(Options::default(), Registry::default());
         let watch = RpcId::find("/etcdserverpb.Watch/Watch").expect("served");
-        let (mut requests, mut messages) = (Requests::new(body, server, None, watch, is_gzip), Vec::new());
+        let mut requests = Requests::new(body, server, None, watch, is_gzip);
+        let mut messages = Vec::new();
         while let Some(message) = poll_fn(|context| requests.poll_message(context)).await? {
             messages.push(message);
         }

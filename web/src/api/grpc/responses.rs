@@ -147,7 +147,8 @@ impl Responses {
 
     /// Joins the small pieces that are ready. A single piece is not copied.
     fn poll_batch(&mut self, context: &mut Context<'_>, record: &CallRecord) -> Poll<Option<Bytes>> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Source::Pieces(pieces) = &mut self.rest
             && bytes < BATCH_BYTES
         {

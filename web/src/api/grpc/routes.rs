@@ -58,7 +58,8 @@ impl fmt::Debug for Routes {
 
 impl Routes {
     pub(super) fn new<B: Backend>(service: &Arc<Service<B>>, method_of: impl Fn(RpcId) -> Method) -> Self {
-        let (server, service) = (service.server.clone(), Arc::clone(service));
+        let server = service.server.clone();
+        let service = Arc::clone(service);
         let identify = Box::new(move |connection: &Connection, headers: &HeaderMap| {
             let credentials = || headers.get("token").or_else(|| headers.get("authorization"));
             service.identify(connection, || credentials().map(|given| token(given.as_bytes())));

@@ -162,7 +162,8 @@ impl<B: Backend> WatchStream<B> {
                 // While responses wait, `stopping` is not polled, because that takes a lock.
                 biased;
                 failed = invalid_request(&mut self.invalid_request) => {
-                    (self.invalid_request, self.failed) = (None, failed);
+                    self.invalid_request = None;
+                    self.failed = failed;
                 }
                 error = self.leaderless.wait_too_long() => return Err(error.into()),
                 response = self.receiver.responses.recv(), if !is_stopping => {

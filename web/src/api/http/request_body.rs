@@ -67,13 +67,16 @@ impl<'a> Body<'a> {
 
     /// Waits for the next bytes; returns `false` at the end of the body.
     pub async fn read_more(&mut self) -> Result<bool, ApiError> {
-        let (timeout, limit) = (self.limits.options.receive_timeout, self.limits.options.receive_bytes());
+        let timeout = self.limits.options.receive_timeout;
+        let limit = self.limits.options.receive_bytes();
         let claim = || self.limits.claim(Pool::Requests, self.request.conn_data());
         if self.bytes.is_empty() {
-            (self.bytes, self.reserved) = (BytesMut::new(), None);
+            self.bytes = BytesMut::new();
+            self.reserved = None;
         }
         if self.bytes.is_empty() || self.progress_bytes >= PROGRESS_BYTES {
-            (self.patience, self.progress_bytes) = (None, 0);
+            self.patience = None;
+            self.progress_bytes = 0;
         }
         let stalled = async { self.patience.get_or_insert_with(|| claim().patience(timeout).boxed()).await };
         let chunk = tokio::select! {
@@ -83,7 +86,8 @@ impl<'a> Body<'a> {
         };
         let Some(chunk) = chunk else { return Ok(false) };
         let chunk = chunk.map_err(|error| ApiError::BadJson(error.to_string()))?;
-        let (bytes, most) = (self.bytes.len() + chunk.len(), limit.saturating_mul(TEXT_FACTOR));
+        let bytes = self.bytes.len() + chunk.len();
+        let most = limit.saturating_mul(TEXT_FACTOR);
         if bytes > most {
             return Err(ApiError::ReceivedTooLarge { bytes: bytes as u64, limit });
         }
@@ -92,7 +96,8 @@ impl<'a> Body<'a> {
                 self.request.headers().get(CONTENT_LENGTH).filter(|_| !self.request.head().upgrade());
             let length = length.and_then(|length| length.to_str().ok()?.parse().ok()).unwrap_or(most);
             let length = length.clamp(bytes, most);
-            (self.reserved, self.patience) = (Some(claim().wait_for(length).await), None);
+            self.reserved = Some(claim().wait_for(length).await);
+            self.patience = None;
             self.bytes.reserve(length - self.bytes.len());
         }
         self.progress_bytes += chunk.len();

@@ -201,7 +201,8 @@ async fn read_frames(
     parts: mpsc::Sender<Result<Bytes, PayloadError>>,
     has_one_request: bool,
 ) -> CloseCode {
-    let (mut frames, mut parts) = (Frames::default(), Some(parts));
+    let mut frames = Frames::default();
+    let mut parts = Some(parts);
     loop {
         loop {
             match frames.next() {
@@ -269,7 +270,8 @@ impl Frames {
             let head_bytes = usize::try_from(cursor.position()).expect("a few bytes");
             self.bytes.advance(head_bytes);
             self.check(&header, length)?;
-            (self.open, self.returned) = (Some((header, length)), 0);
+            self.open = Some((header, length));
+            self.returned = 0;
         }
         let Some((header, remaining)) = &mut self.open else { unreachable!("a frame was opened above") };
         let available = usize::try_from(*remaining).unwrap_or(usize::MAX).min(self.bytes.len());
@@ -427,7 +429,8 @@ mod tests {
 
     /// Parses frames from bytes that arrive in chunks of `step`.
     fn received(bytes: &[u8], step: usize) -> Result<Vec<Received>, Malformed> {
-        let (mut frames, mut all) = (Frames::default(), Vec::new());
+        let mut frames = Frames::default();
+        let mut all = Vec::new();
         for part in bytes.chunks(step) {
             frames.bytes.extend_from_slice(part);
             while let Some(received) = frames.next()? {
@@ -495,7 +498,9 @@ mod tests {
         ]
         .concat();
         for step in 1..=bytes.len() {
-            let (mut message, mut ends, mut others) = (Vec::new(), 0, Vec::new());
+            let mut message = Vec::new();
+            let mut ends = 0;
+            let mut others = Vec::new();
             for received in received(&bytes, step).expect("well-formed") {
                 match received {
                     Received::Part { bytes, is_last } => {

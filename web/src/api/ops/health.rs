@@ -152,8 +152,8 @@ pub(super) async fn run_checks<B: Backend>(
             writeln!(lines, "[+]{name} excluded: ok")
         } else {
             let result = check.run(&service).await;
-            let (counters, status) =
-                (&service.server.metrics().counters, if result.is_ok() { "success" } else { "error" });
+            let counters = &service.server.metrics().counters;
+            let status = if result.is_ok() { "success" } else { "error" };
             counters.checks.get_or_create(&[("name", name), ("type", probe)]).set(result.is_ok().into());
             counters
                 .checks_by_status

@@ -25,7 +25,8 @@ struct LogLevel<'a> {
 }
 
 pub(super) fn resource<B: Backend>(path: &'static str, service: &Service<B>) -> Resource {
-    let (reader, writer) = (service.clone(), service.clone());
+    let reader = service.clone();
+    let writer = service.clone();
     let read = move |request: HttpRequest| {
         std::future::ready(respond(&reader, &request, |control| {
             Ok(HttpResponse::Ok().json(LogLevel { level: (control.level)() }))

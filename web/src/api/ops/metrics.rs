@@ -39,8 +39,10 @@ type Labels = Vec<(&'static str, String)>;
 
 fn current_values<B: Backend>(service: &Service<B>) -> Registry {
     let mut registry = Registry::default();
-    let (status, view) = (service.backend.status(), service.backend.current());
-    let (raft, versions) = (&status.raft, &service.server.options().versions);
+    let status = service.backend.status();
+    let view = service.backend.current();
+    let raft = &status.raft;
+    let versions = &service.server.options().versions;
     let member = raft.member.to_string();
 
     let mut gauge =
@@ -213,7 +215,8 @@ const BARE_COUNTERS: [&str; 8] = [
 #[must_use]
 pub fn prometheus_text(open: &str) -> String {
     let mut text = String::with_capacity(open.len());
-    let (mut help, mut bare) = (None, None);
+    let mut help = None;
+    let mut bare = None;
     for line in open.lines() {
         if let Some(rest) = line.strip_prefix("# HELP ") {
             help = rest.split_once(' ');

@@ -328,7 +328,8 @@ fn role_change(name: &str, parsed: RoleRequest) -> Result<AuthChange, ErrorMessa
     if role != name {
         return Err(ErrorMessage::bad_request("Role JSON name does not match the name in the URL"));
     }
-    let (grant, revoke) = (grant.map(Permissions::from), revoke.map(Permissions::from));
+    let grant = grant.map(Permissions::from);
+    let revoke = revoke.map(Permissions::from);
     Ok(AuthChange::Role(RoleChange { name: role, permissions: permissions.into(), grant, revoke }))
 }
 

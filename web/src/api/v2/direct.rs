@@ -32,7 +32,8 @@ impl<B: Backend> V2Keys<B> {
 
     /// Returns the index of the tree, and the node.
     pub async fn get(&self, path: &NodePath, recursive: bool, quorum: bool) -> Result<(u64, Listing), Error> {
-        let (call, read) = (self.begin()?, Read { recursive, quorum });
+        let call = self.begin()?;
+        let read = Read { recursive, quorum };
         let access = Access { recursive, ..Access::default() };
         let mut step = Step::begin(&self.service.server, &call, None);
         let (index, node) = read_node(&self.service, path, &read, access, &mut step, |node| node).await?;

@@ -177,7 +177,8 @@ impl Form {
             return Err(error(ErrorCode::RefreshTtlRequired, "No TTL value set"));
         }
         let compare = || {
-            let (value, modified) = (self.0.get("prevValue").cloned(), prev_index.filter(|index| *index > 0));
+            let value = self.0.get("prevValue").cloned();
+            let modified = prev_index.filter(|index| *index > 0);
             (value.is_some() || modified.is_some()).then_some(Compare { value, modified })
         };
         let write = |condition| {

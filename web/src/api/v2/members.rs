@@ -30,7 +30,8 @@ const MEMBERS: &str = "/v2/members";
 const MACHINES: &str = "/v2/machines";
 
 pub(super) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
-    let (members, machines) = (service.clone(), service.clone());
+    let members = service.clone();
+    let machines = service.clone();
     let serve = move |request: HttpRequest, payload: Payload| {
         let service = members.clone();
         async move { handle(&service, &request, payload).await }

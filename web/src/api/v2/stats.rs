@@ -20,7 +20,8 @@ pub(super) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
 }
 
 fn self_stats<B: Backend>(service: &Service<B>) -> HttpResponse {
-    let (raft, peers) = (service.backend.status().raft, service.backend.peers());
+    let raft = service.backend.status().raft;
+    let peers = service.backend.peers();
     let own = service.backend.current().members().into_iter().find(|member| member.id == raft.member);
     HttpResponse::Ok().json(json!({
         "name": own.map(|member| member.name).unwrap_or_default(),
@@ -70,7 +71,8 @@ fn leader_stats<B: Backend>(service: &Service<B>) -> HttpResponse {
 /// Changes are counted on each member that applies them; reads and watchers only on the member that serves
 /// them.
 fn store_stats<B: Backend>(service: &Service<B>) -> HttpResponse {
-    let (counts, own) = (service.backend.current().v2_counts(), &service.server.metrics().counters);
+    let counts = service.backend.current().v2_counts();
+    let own = &service.server.metrics().counters;
     let mut text =
         format!(r#"{{"getsSuccess":{},"getsFail":{}"#, own.v2_reads.sum(), own.v2_reads_rejected.sum());
     for (name, action) in [
@@ -95,7 +97,8 @@ fn go_duration(passed: Duration) -> String {
     if seconds == 0 {
         return format!("{}ms", f64::from(passed.subsec_nanos()) / 1e6);
     }
-    let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
+    let hours = seconds / 3_600;
+    let minutes = seconds / 60 % 60;
     let rest = format!("{}.{:09}", seconds % 60, passed.subsec_nanos());
     let rest = rest.trim_end_matches('0').trim_end_matches('.');
     match (hours, minutes) {

@@ -73,7 +73,8 @@ impl JsonTokens {
         let Keys { signing, checking } = keys::read(method, private, public)?;
         let mut validation = Validation::new(method.0);
         // `Claims` checks the expiry. etcd requires no other claims.
-        (validation.validate_exp, validation.validate_aud) = (false, false);
+        validation.validate_exp = false;
+        validation.validate_aud = false;
         validation.required_spec_claims.clear();
         Ok(Self { ttl, signing, checking, validation, verified: Mutex::default() })
     }

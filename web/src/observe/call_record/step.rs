@@ -98,7 +98,8 @@ impl Drop for Step<'_> {
             call.record.add_spans(|spans| spans.add_phases(took, timeline, kind.is_read()));
         }
 
-        let (durations, has_succeeded) = (&server.metrics().durations, outcome == RequestOutcome::Succeeded);
+        let durations = &server.metrics().durations;
+        let has_succeeded = outcome == RequestOutcome::Succeeded;
         durations.observe_request(kind, has_succeeded, took);
         if let Some(begun) = self.range_begun {
             durations.observe_range(has_succeeded, ended - begun);
@@ -129,8 +130,9 @@ mod tests {
         });
         let call = Call::anonymous(Source::Grpc, None);
         let begin = |kind| Step::begin(&server, &call, Some((kind, KeyPrefix::new(b"a"))));
-        let (quick, mut slow, mut left) =
-            (begin(RequestKind::Put), begin(RequestKind::Txn), begin(RequestKind::Range));
+        let quick = begin(RequestKind::Put);
+        let mut slow = begin(RequestKind::Txn);
+        let mut left = begin(RequestKind::Range);
         for record in [&mut slow, &mut left] {
             record.begun = record.begun.checked_sub(server.options().slow_request * 2).unwrap();
         }

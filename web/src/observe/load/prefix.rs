@@ -36,7 +36,8 @@ impl Prefix {
 
     /// As much of `text` as fits.
     pub fn cut(text: &[u8]) -> Self {
-        let (mut bytes, length) = ([0; COUNTED_KEY_BYTES], text.len().min(COUNTED_KEY_BYTES));
+        let mut bytes = [0; COUNTED_KEY_BYTES];
+        let length = text.len().min(COUNTED_KEY_BYTES);
         bytes[..length].copy_from_slice(&text[..length]);
         Self { bytes, length: length as u8, is_v2: false }
     }
@@ -61,17 +62,22 @@ impl Prefix {
 
 /// The first folders, up to one that is an id.
 fn folders_length(key: &[u8]) -> usize {
-    let (mut length, mut folders, mut digits, mut has_dot) = (0, 0, 0, false);
+    let mut length = 0;
+    let mut folders = 0;
+    let mut digits = 0;
+    let mut has_dot = false;
     for (at, byte) in key.iter().enumerate() {
         match *byte {
             b'/' if digits == at - length => break,
             b'/' => {
-                (length, folders) = (at + 1, folders + 1);
+                length = at + 1;
+                folders = folders + 1;
                 // In Kubernetes, a second folder with a dot is an API group, and the resource follows.
                 if folders >= FOLDERS + usize::from(has_dot) {
                     break;
                 }
-                (digits, has_dot) = (0, false);
+                digits = 0;
+                has_dot = false;
             }
             b'0'..=b'9' if digits + 1 == ID_DIGITS => break,
             b'0'..=b'9' => digits += 1,

@@ -113,10 +113,12 @@ fn work_seconds() -> Histogram {
 
 impl Collector for Durations {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let (name, help) = ("etcd_server_slow_apply", "Slow commands and reads");
+        let name = "etcd_server_slow_apply";
+        let help = "Slow commands and reads";
         let slow = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         self.slow.encode(slow)?;
-        let (name, help) = ("etcd_server_request_duration_seconds", "Duration of requests");
+        let name = "etcd_server_request_duration_seconds";
+        let help = "Duration of requests";
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for (kind, outcomes) in RequestKind::ALL.iter().zip(&self.requests) {
             for (success, seconds) in outcomes.seen() {
@@ -124,7 +126,8 @@ impl Collector for Durations {
                     .encode(metric.encode_family(&[("success", success), ("type", &format!("{kind:?}"))])?)?;
             }
         }
-        let (name, help) = ("etcd_server_apply_duration_seconds", "Duration of applying a command");
+        let name = "etcd_server_apply_duration_seconds";
+        let help = "Duration of applying a command";
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for (kind, outcomes) in RequestKind::ALL.iter().zip(&self.applies) {
             for (success, seconds) in outcomes.seen() {
@@ -132,7 +135,8 @@ impl Collector for Durations {
                 seconds.encode(metric.encode_family(&labels)?)?;
             }
         }
-        let (name, help) = ("etcd_server_range_duration_seconds", "Duration of reading a range");
+        let name = "etcd_server_range_duration_seconds";
+        let help = "Duration of reading a range";
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for (success, seconds) in self.ranges.seen() {
             seconds.encode(metric.encode_family(&[("success", success)])?)?;

@@ -151,7 +151,8 @@ impl Collector for RpcCounts {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let labels =
             |rpc: &Rpc| [("grpc_method", rpc.method), ("grpc_service", rpc.service), ("grpc_type", rpc.kind)];
-        let (name, help) = ("grpc_server_handled", "Completed RPCs by status code");
+        let name = "grpc_server_handled";
+        let help = "Completed RPCs by status code";
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (rpc, counts) in RPCS.iter().zip(&self.counts) {
             for (code, count) in CODES.iter().zip(&counts.handled) {
@@ -172,7 +173,8 @@ impl Collector for RpcCounts {
                     .encode(metric.encode_family(&labels(rpc))?)?;
             }
         }
-        let (name, help) = ("etcd_server_client_requests", "RPCs by type and version of the client");
+        let name = "etcd_server_client_requests";
+        let help = "RPCs by type and version of the client";
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (minor, counts) in self.by_version.iter().enumerate() {
             let counts = counts.iter().map(|count| count.load(Ordering::Relaxed));
@@ -183,7 +185,8 @@ impl Collector for RpcCounts {
             }
         }
         if let Some(seconds) = &self.seconds {
-            let (name, help) = ("grpc_server_handling_seconds", "Duration of RPCs");
+            let name = "grpc_server_handling_seconds";
+            let help = "Duration of RPCs";
             let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
             for (rpc, seconds) in RPCS.iter().zip(seconds) {
                 seconds.encode(metric.encode_family(&labels(rpc))?)?;

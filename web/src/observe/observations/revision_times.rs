@@ -47,7 +47,8 @@ impl RevisionTimes {
     /// Merges the two neighbours that are shortest in relation to their age.
     fn merge(&mut self, now_ms: u64) {
         let merged = |at: usize| {
-            let (older, newer) = (self.periods[at - 1].1, self.periods[at].1);
+            let older = self.periods[at - 1].1;
+            let newer = self.periods[at].1;
             Period {
                 after_ms: older.after_ms.min(newer.after_ms),
                 before_ms: older.before_ms.max(newer.before_ms),
@@ -81,7 +82,8 @@ mod tests {
 
     #[test]
     fn a_full_table_has_longer_periods_for_older_revisions() {
-        let (mut times, last) = (RevisionTimes::default(), 3_000);
+        let mut times = RevisionTimes::default();
+        let last = 3_000;
         let time_of = |revision: i64| 1_000_000_000 + revision.unsigned_abs() * 1_000;
         for revision in 1..=last {
             times.sample(Revision(revision), true, time_of(revision));
@@ -89,7 +91,8 @@ mod tests {
         assert_eq!(times.periods.len(), PERIODS_MAX);
         for revision in 2..=last {
             let Period { after_ms, before_ms } = times.of(Revision(revision), time_of(last));
-            let (after_ms, written_ms) = (after_ms.unwrap(), time_of(revision));
+            let after_ms = after_ms.unwrap();
+            let written_ms = time_of(revision);
             assert!(after_ms < written_ms && written_ms <= before_ms, "{revision}");
             assert!(before_ms - after_ms <= 1_000 + (time_of(last) - written_ms) / 20, "{revision}");
         }

@@ -168,7 +168,8 @@ mod tests {
             let reading = Reading { at_ms: step * FINE_STEP_MS, writes: timed(100, 3), ..Reading::default() };
             samples.add(reading, pings.into());
         }
-        let (fine, coarse) = (samples.chart(false), samples.chart(true));
+        let fine = samples.chart(false);
+        let coarse = samples.chart(true);
         assert_eq!((fine.len(), coarse.len()), (FINE_STEPS_MAX, COARSE_STEPS_MAX + 1));
         assert!(coarse.windows(2).all(|pair| pair[1].at_ms - pair[0].at_ms == COARSE_STEP_MS));
         for sample in fine.iter().chain(&coarse) {

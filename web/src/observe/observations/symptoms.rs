@@ -161,7 +161,8 @@ mod tests {
     use crate::observe::observations::samples::{FINE_STEP_MS, Pings, Timed};
 
     fn after<T>(steps: impl IntoIterator<Item = T>, change: impl Fn(&mut Reading, T)) -> Symptoms {
-        let (mut samples, mut reading) = (Samples::default(), Reading::default());
+        let mut samples = Samples::default();
+        let mut reading = Reading::default();
         samples.add(reading, Pings::new());
         for step in steps {
             reading.at_ms += FINE_STEP_MS;

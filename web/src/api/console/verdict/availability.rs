@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 const LEADER_CHANGES_MAX: u64 = 3;
 
 pub(super) fn no_leader(evidence: &Evidence<'_>) -> Option<Finding> {
-    let (down, voters) = (evidence.down(), evidence.health.configuration.voters.len());
+    let down = evidence.down();
+    let voters = evidence.health.configuration.voters.len();
     // A leader without a majority has only not noticed yet.
     let (reason, next_step) = if evidence.spare_voters(&[]).is_none() {
         (
@@ -70,7 +71,8 @@ pub(super) fn members_down(evidence: &Evidence<'_>) -> Option<Finding> {
 pub(super) fn members_unstarted(evidence: &Evidence<'_>) -> Option<Finding> {
     let mut members = evidence.down();
     members.retain(|id| evidence.unstarted.contains(id));
-    let (names, verb) = (evidence.list(&members), plural(&members, "has", "have"));
+    let names = evidence.list(&members);
+    let verb = plural(&members, "has", "have");
     let cause = format!("{names} {verb} not started yet. {}", margin(evidence)?);
     let next_step = "Start each new member. If it runs, read its log and compare its peer URLs with `quorate member \
                      list`. If it was added by mistake, run `quorate member remove`.";
@@ -91,7 +93,8 @@ pub(super) fn disconnected(evidence: &Evidence<'_>) -> Option<Finding> {
     let (members, cause) = if links.is_empty() {
         let leader = evidence.leader()?;
         let members = evidence.those(|report| report.leader != Some(HexId(leader)) && !report.stays_behind());
-        let (names, verb) = (evidence.list(&members), plural(&members, "does", "do"));
+        let names = evidence.list(&members);
+        let verb = plural(&members, "does", "do");
         (members, format!("{names} {verb} not follow the leader {}.", evidence.list(&[leader])))
     } else {
         (
@@ -114,7 +117,8 @@ pub(super) fn one_way(evidence: &Evidence<'_>) -> Option<Finding> {
     let links = evidence.links(|from, to| {
         evidence.dial_error(from, to).is_some() && evidence.round_trip_ms(from, to).is_some_and(|ms| ms > 0.0)
     });
-    let (between, error) = (evidence.between(&links), evidence.first_dial_error(&links));
+    let between = evidence.between(&links);
+    let error = evidence.first_dial_error(&links);
     let cause =
         format!("Only one side can open connections {between}. The members still work together.{error}");
     let next_step =

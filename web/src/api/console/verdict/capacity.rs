@@ -27,8 +27,9 @@ pub(super) fn quota(evidence: &Evidence<'_>) -> Option<Finding> {
             && (share(report) >= QUOTA_WARNING || report.symptoms.full_in_s.is_some())
     });
     let worst = evidence.worst(&members, share)?;
-    let (names, percent, quota) =
-        (evidence.list(&members), share(worst) * 100.0, size_text(worst.quota_bytes.unsigned_abs()));
+    let names = evidence.list(&members);
+    let percent = share(worst) * 100.0;
+    let quota = size_text(worst.quota_bytes.unsigned_abs());
     let mut cause = format!("The data of {names} uses {percent:.0} % of the quota of {quota}.");
     if let Some(left_s) =
         evidence.answers().filter_map(|(_, report)| report.symptoms.full_in_s).reduce(f64::min)
@@ -105,7 +106,8 @@ pub(super) fn certificates(evidence: &Evidence<'_>) -> Option<Finding> {
     let expiring =
         evidence.answers().filter_map(|(id, report)| Some((report.symptoms.certificate.as_ref()?, id)));
     let (first, owner) = expiring.min()?;
-    let (has_expired, time) = (first.left_s <= 0, duration(first.left_s.unsigned_abs() as f64 * 1e3));
+    let has_expired = first.left_s <= 0;
+    let time = duration(first.left_s.unsigned_abs() as f64 * 1e3);
     let when = if has_expired { format!("expired {time} ago") } else { format!("expires in {time}") };
     let mut cause = format!("The certificate {} of {} {when}.", first.file, evidence.list(&[owner]));
     let members = evidence.those(|report| report.symptoms.certificate.is_some());

@@ -13,7 +13,8 @@ const RECENT_MS: u64 = 3_600_000;
 
 pub(super) fn backup(evidence: &Evidence<'_>) -> Option<Finding> {
     let leader = evidence.leader()?;
-    let (backup, names) = (evidence.report(leader)?.symptoms.backup, evidence.names(&[leader]));
+    let backup = evidence.report(leader)?.symptoms.backup;
+    let names = evidence.names(&[leader]);
     let Some(backup) = backup else {
         evidence.answers().find(|(_, report)| report.symptoms.backup.is_some())?;
         let cause = "No backup runs, because the leader lacks `--backup-to`.";

@@ -30,7 +30,8 @@ fn has_slow_disk(report: &Report) -> bool {
 }
 
 pub(super) fn slow_disks(evidence: &Evidence<'_>) -> Option<Finding> {
-    let (slow, hung) = (evidence.those(has_slow_disk), evidence.those(|report| report.symptoms.disk_hangs()));
+    let slow = evidence.those(has_slow_disk);
+    let hung = evidence.those(|report| report.symptoms.disk_hangs());
     let measured = match evidence.worst(&hung, |report| report.symptoms.stalled_ms as f64) {
         Some(report) => {
             format!("an fsync hangs for at least {}", duration(report.symptoms.stalled_ms as f64))
@@ -82,7 +83,8 @@ fn is_stalled(report: &Report) -> bool {
 
 pub(super) fn stalled_apply(evidence: &Evidence<'_>) -> Option<Finding> {
     let members = evidence.those(is_stalled);
-    let (names, verb) = (evidence.list(&members), plural(&members, "takes", "take"));
+    let names = evidence.list(&members);
+    let verb = plural(&members, "takes", "take");
     let cause = format!("{names} {verb} seconds or more to apply a committed entry.");
     let next_step = "A very large delete ends by itself. Otherwise check the disk of the data directory and the \
                      memory of the machine, and restart the member.";
@@ -146,7 +148,8 @@ pub(super) fn heavy_load(evidence: &Evidence<'_>) -> String {
     evidence.worst(&members, |report| report.symptoms.pending).map_or_else(
         String::new,
         |Report { symptoms, .. }| {
-            let (names, took) = (evidence.list(&members), duration(symptoms.request_ms));
+            let names = evidence.list(&members);
+            let took = duration(symptoms.request_ms);
             format!(
                 " The load on {names} is high, and requests take {took}.{}",
                 busiest_client(evidence, symptoms)
@@ -167,7 +170,8 @@ pub(super) fn lag(evidence: &Evidence<'_>) -> Option<Finding> {
     });
     let behind = |report: &Report| leader.commit_index.saturating_sub(report.applied_index) as f64;
     let entries = behind(evidence.worst(&members, behind)?);
-    let (names, verb) = (evidence.list(&members), plural(&members, "lags", "lag"));
+    let names = evidence.list(&members);
+    let verb = plural(&members, "lags", "lag");
     let cause = format!("{names} {verb} by seconds or more: {entries} committed entries are not applied.");
     let next_step = "A member that has just started catches up by itself. If the lag grows, check its \
                      processors, its disk and its network, and send its clients to other members.";

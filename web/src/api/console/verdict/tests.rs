@@ -162,7 +162,9 @@ fn each_symptom_of_a_member_has_its_finding() {
     warns(
         |report| {
             let symptoms = &mut report.symptoms;
-            (symptoms.bulk_waits_per_s, symptoms.pending, symptoms.request_ms) = (9.0, 4.0, 120.0);
+            symptoms.bulk_waits_per_s = 9.0;
+            symptoms.pending = 4.0;
+            symptoms.request_ms = 120.0;
         },
         Kind::Overload,
         "user eve",

@@ -50,7 +50,8 @@ impl<B: Backend> Service<B> {
         let leases =
             iter::successors(leases(i64::MIN), move |last| leases(last.leases.last()?.id.checked_add(1)?));
         let piece = move |after: Option<&Bytes>| {
-            let (mut rows, mut bytes) = (Vec::new(), 0);
+            let mut rows = Vec::new();
+            let mut bytes = 0;
             for (key, value) in view.v2_rows(after.map(|key| &key[..])) {
                 bytes += key.len() + value.len();
                 rows.push(V2Row { key, value });

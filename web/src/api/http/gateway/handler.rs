@@ -72,7 +72,8 @@ fn rpc_of<B: Backend>(
     begin: Begin<B>,
 ) -> actix_web::Resource {
     resource(path, &service.server.clone(), true, move |request: HttpRequest, payload: Payload| {
-        let (service, begin) = (service.clone(), Rc::clone(&begin));
+        let service = service.clone();
+        let begin = Rc::clone(&begin);
         async move {
             match respond(&service, method, &begin, &request, payload).await {
                 Ok(show) => show(),
@@ -90,7 +91,8 @@ async fn respond<B: Backend>(
     payload: Payload,
 ) -> Result<Show, ApiError> {
     let mut call = call(service, request)?;
-    let (server, deadline) = (&service.server, call.context.deadline);
+    let server = &service.server;
+    let deadline = call.context.deadline;
     let body = Call::within_deadline(deadline, Body::read_all(request, payload, server.limits())).await?;
     let header = |name: &'static str| request.headers().get(name).map(HeaderValue::as_bytes);
     call.record.trace(Spans::of_rpc(server.spans(), method, header, call.address()));
@@ -139,7 +141,8 @@ fn resource_of(
     has_one_request: bool,
     handler: Handler,
 ) -> actix_web::Resource {
-    let (server, over_websocket) = (server.clone(), Rc::clone(&handler));
+    let server = server.clone();
+    let over_websocket = Rc::clone(&handler);
     let upgrade = web::get().guard(guard::fn_guard(websocket::is_upgrade)).to(
         move |request: HttpRequest, payload: Payload| {
             std::future::ready(websocket::serve(

@@ -122,7 +122,8 @@ async fn read_requests<Q: Name + Default>(
     sender: mpsc::Sender<Result<Q, Status>>,
 ) {
     let mut body = Body::new(&request, payload, &limits);
-    let (mut nesting, client) = (Nesting::default(), request.conn_data().map(Connection::client_id));
+    let mut nesting = Nesting::default();
+    let client = request.conn_data().map(Connection::client_id);
     loop {
         let known = body.bytes.len();
         let more = tokio::select! {
