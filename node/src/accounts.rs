@@ -47,7 +47,8 @@ impl Accounts {
     pub fn read(file: &Path) -> Result<Self> {
         let text: Text =
             serde_saphyr::from_str(&fs::read_to_string(file)?).map_err(|error| anyhow!("{error}"))?;
-        let (mut users, mut roles) = (text.users, BTreeMap::from([("root".to_owned(), Vec::new())]));
+        let mut users = text.users;
+        let mut roles = BTreeMap::from([("root".to_owned(), Vec::new())]);
         for (role, prefixes) in text.roles {
             roles.insert(role, prefixes.into_iter().map(permission).collect::<Result<Vec<_>>>()?);
         }

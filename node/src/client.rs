@@ -191,7 +191,8 @@ impl Client {
     /// # Errors
     /// A setting is invalid, or a certificate cannot be read. The text names the flag or the file.
     pub fn new(settings: Settings) -> Result<Self> {
-        let (login, token) = (settings.login()?, Token::default());
+        let login = settings.login()?;
+        let token = Token::default();
         let flags = settings.flags;
         let channel = |address: &str| {
             let address = address.trim_end_matches('/');
@@ -358,7 +359,8 @@ impl Client {
         let Members { all, next, last_answer, .. } = &*self.0;
         let mut failures = 0;
         loop {
-            let (number, asked) = (next.get(), Instant::now());
+            let number = next.get();
+            let asked = Instant::now();
             let (_, channel) = self.member(number);
             let answer = match probe(channel.clone()).await {
                 Ok(()) => self.ask_member(channel, &request).await,

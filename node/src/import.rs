@@ -86,7 +86,8 @@ impl DatabaseFile {
     /// # Errors
     /// The digest differs, or the file cannot be read.
     pub fn check_digest(&self) -> Result<()> {
-        let (end, mut digest) = (self.bytes() - DIGEST_BYTES as u64, digest::Context::new(&SHA256));
+        let end = self.bytes() - DIGEST_BYTES as u64;
+        let mut digest = digest::Context::new(&SHA256);
         for offset in (0..end).step_by(READ_BYTES) {
             let bytes = READ_BYTES.min(usize::try_from(end - offset).unwrap_or(usize::MAX));
             digest.update(&self.read(offset, bytes).map_err(StorageError::Import)?);

@@ -105,7 +105,8 @@ pub fn run(config: Config, restore_backup: restore::Restore) -> Result<()> {
         let founding = found()?;
         drop(recovered);
         let running = system.block_on(restore::running_cluster(&founding, &tls.peers))?;
-        let (settings, directory) = (&config.backup, &directory);
+        let settings = &config.backup;
+        let directory = &directory;
         restore::run(
             &restore::Request { location, settings, directory, founding: &founding, running },
             restore_backup,

@@ -114,7 +114,8 @@ pub(super) struct ClusterFlags {
 
 impl ClusterFlags {
     pub fn check_timing(&self) -> Result<()> {
-        let (heartbeat, election) = (self.heartbeat_interval, self.election_timeout);
+        let heartbeat = self.heartbeat_interval;
+        let election = self.election_timeout;
         ensure!(heartbeat > 0, "--heartbeat-interval must be >0 (set to 0ms)");
         ensure!(election > 0, "--election-timeout must be >0 (set to 0ms)");
         ensure!(
@@ -247,7 +248,9 @@ pub fn initial_cluster(
     };
     if !lead_to_same(own, advertised) {
         let join = |urls: &[Url]| urls.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        let (name, listed, advertised) = (name.to_owned(), join(own), join(advertised));
+        let name = name.to_owned();
+        let listed = join(own);
+        let advertised = join(advertised);
         return Err(InitialClusterError::DifferentUrls { name, listed, advertised });
     }
     let mut owners: BTreeMap<&Url, &str> = BTreeMap::new();

@@ -35,7 +35,8 @@ impl FeatureGates {
             let (gate, value) = part
                 .split_once('=')
                 .ok_or_else(|| ValueError::Invalid(format!("missing bool value for {part}")))?;
-            let (gate, value) = (gate.trim(), value.trim());
+            let gate = gate.trim();
+            let value = value.trim();
             let is_on = boolean(value).map_err(|_| {
                 let why = format_args!("strconv.ParseBool: parsing {value:?}: invalid syntax");
                 ValueError::Invalid(format!("invalid value of {gate}={value}, err: {why}"))

@@ -61,8 +61,8 @@ impl FileSettings {
     /// A block within a block only groups its settings.
     fn set_block(&mut self, name: &str, prefixes: [&str; 2], settings: &Map<String, Value>) -> Result<()> {
         for (inner, value) in settings {
-            let (path, prefix) =
-                (format!("{name}.{inner}"), prefixes[usize::from(!inner.starts_with("allowed-"))]);
+            let path = format!("{name}.{inner}");
+            let prefix = prefixes[usize::from(!inner.starts_with("allowed-"))];
             match value {
                 Value::Object(settings) => self.set_block(&path, prefixes, settings)?,
                 _ if inner.starts_with(prefix) => self.set(inner, path, value)?,

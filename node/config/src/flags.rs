@@ -81,7 +81,8 @@ static COMMAND: LazyLock<Command> = LazyLock::new(|| {
 
 /// Sets the placeholder in `--flag=<VALUE>`, and gives booleans the notation of Go.
 fn adapt_to_type(arg: Arg) -> Arg {
-    let (flag, value_type) = (Flag::of(&arg), arg.get_value_parser().type_id());
+    let flag = Flag::of(&arg);
+    let value_type = arg.get_value_parser().type_id();
     if value_type == TypeId::of::<bool>() {
         let default = if flag.default == "true" { "true" } else { "false" };
         return arg.value_name("BOOLEAN").value_parser(boolean).default_value(default);

@@ -136,7 +136,8 @@ mod tests {
     #[test]
     fn member_ids_do_not_depend_on_the_order_of_urls() {
         let urls = |list: &[&str]| list.iter().map(|url| Url::parse(url).unwrap()).collect::<Vec<_>>();
-        let (one, two) = (urls(&["http://a:1", "http://b:1"]), urls(&["http://b:1", "http://a:1"]));
+        let one = urls(&["http://a:1", "http://b:1"]);
+        let two = urls(&["http://b:1", "http://a:1"]);
         assert_eq!(member_id(&one, "t"), member_id(&two, "t"));
     }
 }

@@ -246,7 +246,8 @@ impl Config {
     /// rounded up.
     #[must_use]
     pub fn lease_ttl_min_s(&self) -> i64 {
-        let (heartbeat, election) = (self.heartbeat_interval.as_millis(), self.election_timeout.as_millis());
+        let heartbeat = self.heartbeat_interval.as_millis();
+        let election = self.election_timeout.as_millis();
         let millis = 3 * (election / heartbeat) / 2 * heartbeat;
         i64::try_from(millis.div_ceil(1_000)).unwrap_or(i64::MAX)
     }
@@ -409,7 +410,8 @@ fn or_default<T: FromStr + PartialOrd>(
     if range.contains(&value) {
         return value;
     }
-    let (text, default) = (&given.values[name], flags::find(name).expect("a known flag").default);
+    let text = &given.values[name];
+    let default = flags::find(name).expect("a known flag").default;
     given.warnings.push(format!("{}={text} is out of range: using {default}", given.source(name)));
     default.parse().ok().expect("the default is valid")
 }

@@ -174,7 +174,8 @@ impl LogFlags {
     }
 
     pub fn audit(&self) -> Option<AuditSettings> {
-        let (reads, rotation) = (self.audit_log_reads, self.audit_log_rotation_config_json);
+        let reads = self.audit_log_reads;
+        let rotation = self.audit_log_rotation_config_json;
         Some(AuditSettings { path: self.audit_log.clone()?, reads, rotation })
     }
 }

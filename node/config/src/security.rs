@@ -210,7 +210,8 @@ const TLS13_CIPHER_SUITES: [&str; 3] =
     ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 
 fn protocol(flags: &TlsFlags) -> Result<Protocol> {
-    let (least, most) = (flags.tls_min_version, flags.tls_max_version.unwrap_or(TlsVersion::Tls13));
+    let least = flags.tls_min_version;
+    let most = flags.tls_max_version.unwrap_or(TlsVersion::Tls13);
     if least > most {
         bail!(
             "min version (TLS1.3) is greater than max version (TLS1.2) (--tls-min-version, \

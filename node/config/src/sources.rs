@@ -24,7 +24,8 @@ pub(super) fn read(
     }
     for (name, value) in &given.values {
         let Some(flag) = find(name).filter(|flag| !flag.is_default(value)) else { continue };
-        let (source, help) = (given.source(name), flag.help());
+        let source = given.source(name);
+        let help = flag.help();
         match flag.support {
             Support::Served => {}
             Support::Ignored => given.warnings.push(format!("{source} has no effect in Quorate: {help}")),
@@ -36,7 +37,8 @@ pub(super) fn read(
 
 /// Accepts the forms of Go, which clap does not: one dash or two, and booleans with or without `=value`.
 fn read_arguments(arguments: Vec<OsString>, commands: fn() -> Commands) -> Result<Given, UsageError> {
-    let (mut given, mut others) = (Given::default(), Vec::new());
+    let mut given = Given::default();
+    let mut others = Vec::new();
     let not_text = |raw| UsageError::new(format!("{raw:?} is not valid UTF-8"), 2);
     let mut arguments = arguments.into_iter().map(|argument| argument.into_string().map_err(not_text));
     while let Some(text) = arguments.next().transpose()? {
@@ -51,7 +53,8 @@ fn read_arguments(arguments: Vec<OsString>, commands: fn() -> Commands) -> Resul
             ("version", _) => others.push("--version".to_owned()),
             (_, None) => {
                 // Before a command, the flag may be a mistyped option of this command.
-                let (unknown, known) = (format!("--{name}"), commands());
+                let unknown = format!("--{name}");
+                let known = commands();
                 let is_command = |word: String| !word.starts_with('-') && known.words.contains(&word);
                 if arguments.by_ref().flatten().any(is_command) {
                     return Err(UsageError::new(help::unknown_word(&unknown, known), 2));

@@ -147,7 +147,8 @@ impl Backend for MemberHandle {
         )?;
         drop(command);
         // A proposal that a full log has rejected had no effect, so it waits and is proposed again.
-        let (mut until, mut pause) = (context.deadline, FULL_LOG_PAUSE);
+        let mut until = context.deadline;
+        let mut pause = FULL_LOG_PAUSE;
         let answer = loop {
             let answer = self.timed_request(Body::Propose(prepared.clone()), context, timeline).await;
             if !matches!(answer, Err(RequestError::TooManyRequests(_)))
@@ -400,7 +401,8 @@ mod tests {
         let shared = Shared::of_a_new_member(directory.path());
         let (inbox, mut arrived) = mpsc::channel(2);
         inbox.try_send(LogInput::Stop.into()).unwrap();
-        let (requests, replies) = (start_requests(Arc::clone(&shared), inbox), start_replies());
+        let requests = start_requests(Arc::clone(&shared), inbox);
+        let replies = start_replies();
         let (hasty, rejected) = shared.pending_replies.register(&replies);
         let (patient, _) = shared.pending_replies.register(&replies);
         requests.send(read(hasty, Duration::from_millis(20))).unwrap();
@@ -419,7 +421,8 @@ mod tests {
 
     #[actix_rt::test]
     async fn a_request_is_answered_once_unless_it_is_cancelled() {
-        let (pending, queue) = (PendingReplies::default(), start_replies());
+        let pending = PendingReplies::default();
+        let queue = start_replies();
         let (first, answered) = pending.register(&queue);
         let (second, mut never) = pending.register(&queue);
         assert_ne!(first, second);

@@ -211,7 +211,8 @@ impl LogActor {
             |leader: Option<MemberId>| leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
         let before = self.parts.shared.leadership.send_replace(now);
         if before != now {
-            let (term, leader) = (now.term.0, now.leader.map(HexId));
+            let term = now.term.0;
+            let leader = now.leader.map(HexId);
             self.parts.observations.add(match role {
                 Role::Candidate => Event::Campaigned { term },
                 _ => Event::LeaderChanged { term, leader },

@@ -108,7 +108,8 @@ impl Shared {
 
     /// Publishes a state to all readers.
     pub(super) fn publish(&self, view: Arc<View<FjallReader>>) {
-        let (v2_index, is_trusted) = (view.v2_index(), view.check_not_diverged().is_ok());
+        let v2_index = view.v2_index();
+        let is_trusted = view.check_not_diverged().is_ok();
         // Waiters for the v2 index are also woken when a diverged state becomes valid again, because they
         // missed the changes in between.
         let is_back = self.view.send_replace(view).check_not_diverged().is_err() && is_trusted;

@@ -276,7 +276,8 @@ mod tests {
         let mut metrics = SnapshotMetrics::default();
         let mut registry = Registry::default();
         metrics.register(&mut registry);
-        let (member, last) = (MemberId(2), LogId { term: Term(3), index: LogIndex(9) });
+        let member = MemberId(2);
+        let last = LogId { term: Term(3), index: LogIndex(9) };
         for (notice, installing, received) in [
             (SnapshotEvent::Receiving { from: member, last, resumed: false }, 0, false),
             (SnapshotEvent::ReceivedChunk { bytes: 5, last: false }, 0, false),

@@ -111,7 +111,8 @@ impl HubActor {
             self.idle_views >= IDLE_VIEWS && hub.behind() == 0 && hub.deadline() > Clock.now().monotonic
         };
         if let Some(hub) = self.hub.take_if(is_idle) {
-            let (actor, views) = (ctx.address(), self.shared.view.subscribe());
+            let actor = ctx.address();
+            let views = self.shared.view.subscribe();
             self.parked =
                 Some(ParkedHub::new(hub, &self.parking_thread, views, move || actor.do_send(Resume)));
             self.is_watched.send_replace(false);
@@ -121,7 +122,8 @@ impl HubActor {
     /// Each handler begins with this.
     fn resume(&mut self) {
         if let Some((hub, effects)) = self.parked.take().map(ParkedHub::resume) {
-            (self.hub, self.idle_views) = (Some(hub), 0);
+            self.hub = Some(hub);
+            self.idle_views = 0;
             self.effects.extend(effects);
         }
     }

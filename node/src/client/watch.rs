@@ -47,7 +47,8 @@ async fn follow_revisions<T>(
     from: i64,
     each: impl FnMut(&[Event]) -> ControlFlow<T>,
 ) -> Result<T, Status> {
-    let (next, each) = (Cell::new(from), RefCell::new(each));
+    let next = Cell::new(from);
+    let each = RefCell::new(each);
     let read = async |channel: Channel| {
         let response = |events: &[Event], newest: i64| {
             each.borrow_mut()(events)?;

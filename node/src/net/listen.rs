@@ -164,9 +164,11 @@ pub(crate) struct ListenError {
 pub(crate) fn bind_all(urls: &[Url], flag: &str, reuse_port: bool) -> Result<Vec<Endpoint>, ListenError> {
     let mut endpoints: Vec<(Address, Endpoint)> = Vec::new();
     for url in urls {
-        let (address, is_secure) = (url.address(), url.is_secure());
+        let address = url.address();
+        let is_secure = url.is_secure();
         if let Some((_, endpoint)) = endpoints.iter_mut().find(|(bound, _)| *bound == address) {
-            (endpoint.is_plain, endpoint.is_secure) = (true, true);
+            endpoint.is_plain = true;
+            endpoint.is_secure = true;
         } else {
             let bound = bind(url, flag, reuse_port)?;
             endpoints.push((address, Endpoint { bound, is_plain: !is_secure, is_secure }));
@@ -376,8 +378,8 @@ pub(crate) fn serve(
         .shutdown_timeout(SHUTDOWN_SECONDS)
         .disable_signals();
     for (socket, options) in sockets {
-        let (context, options) =
-            (context.clone(), ListenerOptions { limiter: Arc::clone(&limiter), ..options });
+        let context = context.clone();
+        let options = ListenerOptions { limiter: Arc::clone(&limiter), ..options };
         if let Bound::Tcp(listener) = &socket {
             set_options(listener)?;
         }
@@ -456,16 +458,19 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
         let failed = |()| tracing::error!(target: "quorate", "cannot start the HTTP service");
         let service = Rc::new(factory.new_service(()).await.map_err(failed)?);
         let http1: Http1<T> = Rc::new(move |io| {
-            let (service, address) = (Rc::clone(&service), io.connection().address());
+            let service = Rc::clone(&service);
+            let address = io.connection().address();
             Box::pin(async move {
                 // An error ends only this connection.
                 let _ = service.call((io, Protocol::Http1, address)).await;
             })
         });
         let routes = grpc_routes(backend, &context.server_context);
-        let (api, streams) = (context.server_context.options(), context.max_concurrent_streams);
+        let api = context.server_context.options();
+        let streams = context.max_concurrent_streams;
         let grpc = GrpcServer::new(routes, api, streams, &context.keepalive, context.stop);
-        let (server_context, ping_interval) = (context.server_context, context.keepalive.ping_interval);
+        let server_context = context.server_context;
+        let ping_interval = context.keepalive.ping_interval;
         Ok(Self {
             http1,
             grpc,

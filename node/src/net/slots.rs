@@ -76,8 +76,8 @@ mod tests {
     #[tokio::test]
     async fn a_new_operation_cancels_the_oldest_if_no_slot_is_free() {
         let slots = Slots::new(2);
-        let (mut first, mut second) =
-            (Box::pin(slots.run(pending::<()>())), Box::pin(slots.run(pending::<()>())));
+        let mut first = Box::pin(slots.run(pending::<()>()));
+        let mut second = Box::pin(slots.run(pending::<()>()));
         assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
         assert_eq!(slots.run(ready(3)).await, Some(3));
         assert_eq!(first.await, None);

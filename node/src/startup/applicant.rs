@@ -180,8 +180,10 @@ async fn apply(
     endpoints: &[Endpoint],
     tls: &PeerTls,
 ) -> Result<Decision> {
-    let (member, request) = (application.member, JoinRequest::Apply(application));
-    let (plan, now) = (may_found.then(|| plan(config, founding)), Clock.now().monotonic);
+    let member = application.member;
+    let request = JoinRequest::Apply(application);
+    let plan = may_found.then(|| plan(config, founding));
+    let now = Clock.now().monotonic;
     let applicant =
         RefCell::new(Applicant::new(member, urls_of(founding, false), plan, config.election_timeout, now));
     let mut lobbies = FuturesUnordered::new();
@@ -198,7 +200,8 @@ async fn apply(
 }
 
 async fn ask_in_rounds(applicant: &RefCell<Applicant>, request: &JoinRequest, tls: &PeerTls) -> Decision {
-    let (mut logged, mut logged_at) = (String::new(), Instant::now());
+    let mut logged = String::new();
+    let mut logged_at = Instant::now();
     loop {
         let contacts = applicant.borrow().contacts();
         let ask = |urls: Vec<String>| async move {
@@ -217,7 +220,8 @@ async fn ask_in_rounds(applicant: &RefCell<Applicant>, request: &JoinRequest, tl
         let Decision::Wait(reason) = decision else { return decision };
         if reason != logged || logged_at.elapsed() >= REMINDER_INTERVAL {
             tracing::warn!(target: "quorate", reason, "waiting for the other members (--auto-join)");
-            (logged, logged_at) = (reason, Instant::now());
+            logged = reason;
+            logged_at = Instant::now();
         }
         sleep(ASK_AGAIN_AFTER).await;
     }

@@ -23,7 +23,8 @@ pub struct FirstMembers {
 /// # Errors
 /// The source cannot be used, or does not contain this member. The text names the next step.
 pub async fn first_members(config: &Config) -> Result<FirstMembers> {
-    let (name, own) = (&config.name, &config.advertise_peer_urls);
+    let name = &config.name;
+    let own = &config.advertise_peer_urls;
     let (text, token, source) = match &config.discovery {
         None => {
             let token = config.initial_cluster_token.clone();
@@ -42,11 +43,13 @@ pub async fn first_members(config: &Config) -> Result<FirstMembers> {
             );
         }
         Some(Discovery::Registry(registry)) => {
-            let (token, source) = (registry.token.clone(), registry.endpoints.join(","));
+            let token = registry.token.clone();
+            let source = registry.endpoints.join(",");
             // The other members may start much later, so a signal must be able to end the wait. This needs a
             // handler, because the first process of a container ignores these signals by default.
             let (_running, removed) = watch::channel(false);
-            let (mut signals, own_urls) = (Signals::new(removed)?, listed(name, own));
+            let mut signals = Signals::new(removed)?;
+            let own_urls = listed(name, own);
             let joined = tokio::select! {
                 joined = registry::join(registry, member_id(own, &token), &own_urls) => joined,
                 _ = signals.next() => Err(anyhow!("stopped by a signal while waiting for the other members")),
@@ -77,7 +80,8 @@ fn name_members(found: &srv::Found, domain: &str, name: &str, own: &[Url]) -> Re
     );
     let urls = found.urls.iter().map(|url| Url::parse(url)).collect::<Result<Vec<_>, _>>();
     let urls = urls.map_err(|error| anyhow!("invalid SRV record of {domain}: {error}"))?;
-    let (mut members, mut is_member) = (Vec::new(), false);
+    let mut members = Vec::new();
+    let mut is_member = false;
     for url in &urls {
         let address = authority(url);
         let same = own.iter().find(|own| reach_same(own, url));

@@ -99,7 +99,9 @@ impl Wanted {
             Some(AuthChange::GrantPermission { role, permission })
         };
         let for_user = |(name, (hash, roles)): (&String, &(Option<String>, Vec<String>))| {
-            let (found, name, password_hash) = (auth.user(name), name.clone(), hash.clone());
+            let found = auth.user(name);
+            let name = name.clone();
+            let password_hash = hash.clone();
             let Some(found) = found else { return Some(AuthChange::AddUser { name, password_hash }) };
             // A user without a password never gets one.
             if found.password_hash.is_some() != hash.is_some() {

@@ -158,7 +158,8 @@ impl Supervisor {
     }
 
     async fn supervise(self, to: String) {
-        let (mut pause, mut lacked_room) = (PAUSE, None);
+        let mut pause = PAUSE;
+        let mut lacked_room = None;
         loop {
             while !self.leads() {
                 sleep(INTERVAL).await;
@@ -186,7 +187,8 @@ impl Supervisor {
     /// cluster accepts writes.
     async fn wait(&self, pause: Duration) {
         let has_alarm = || self.backend.current().is_superseded();
-        let (began, had_alarm) = (Instant::now(), has_alarm());
+        let began = Instant::now();
+        let had_alarm = has_alarm();
         while began.elapsed() < pause && (has_alarm() || !had_alarm) {
             sleep(INTERVAL).await;
         }
@@ -250,7 +252,8 @@ impl Supervisor {
     }
 
     fn command(&self, to: &str) -> Result<Command> {
-        let (backup, founding) = (&self.config.backup, self.config.founding());
+        let backup = &self.config.backup;
+        let founding = self.config.founding();
         // This path stays valid when an upgrade replaces the file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("quorate").args([

@@ -46,7 +46,8 @@ pub(super) fn settings(
     tls: PeerTls,
     process: u64,
 ) -> PeerSettings {
-    let (shared, backend) = (Arc::clone(&context.shared), context.backend());
+    let shared = Arc::clone(&context.shared);
+    let backend = context.backend();
     let inbox = Arc::new(PeerInbox::new(context.inbox.clone(), config.memory.of(PEER_INBOX)));
     PeerSettings {
         cluster: shared.member.cluster,
@@ -65,7 +66,8 @@ pub(super) fn settings(
         }),
         peer_urls: config.explicit_peer_urls.iter().map(ToString::to_string).collect(),
         roster: Arc::new({
-            let (shared, announced) = (Arc::clone(&shared), announced.clone());
+            let shared = Arc::clone(&shared);
+            let announced = announced.clone();
             move || Roster::new(&shared.view.borrow(), &announced)
         }),
         has_leader: Arc::new({
@@ -73,7 +75,8 @@ pub(super) fn settings(
             move || shared.leadership.borrow().leader.is_some()
         }),
         answer: Arc::new({
-            let (backend, server) = (backend.clone(), context.server_context.clone());
+            let backend = backend.clone();
+            let server = context.server_context.clone();
             move |question| Box::pin(answer_member(backend.clone(), server.clone(), question))
         }),
         sponsor: {
@@ -82,7 +85,8 @@ pub(super) fn settings(
         },
         observations: context.server_context.observations().clone(),
         newest_roster: Arc::new(move || {
-            let (backend, announced) = (backend.clone(), announced.clone());
+            let backend = backend.clone();
+            let announced = announced.clone();
             let configuration = shared.configuration.borrow().clone();
             Box::pin(async move {
                 let local = Roster::new(&backend.current(), &announced).as_logged(&configuration);
@@ -106,7 +110,8 @@ pub(super) fn settings(
 /// Carries the questions of the console to other members.
 pub(super) fn ask_member(transport: Transport) -> AskMember {
     Box::new(move |urls, question| {
-        let (transport, urls) = (transport.clone(), Url::list(urls));
+        let transport = transport.clone();
+        let urls = Url::list(urls);
         Box::pin(async move { ask(&transport, &urls?, question).await })
     })
 }
@@ -116,7 +121,8 @@ pub(super) fn ask_member(transport: Transport) -> AskMember {
 pub(super) async fn confirm_log(backend: MemberHandle, own_log: Arc<Mutex<OwnLog>>) {
     loop {
         sleep(CONFIRM_PAUSE).await;
-        let (view, durable) = (backend.current(), backend.status().raft.durable);
+        let view = backend.current();
+        let durable = backend.status().raft.durable;
         let now = Clock.now().monotonic;
         let due = own_log.lock().unwrap_or_else(PoisonError::into_inner).confirm(&view, durable, now);
         if let Some(command) = due {

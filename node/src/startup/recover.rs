@@ -145,7 +145,8 @@ pub fn recover(directory: &DataDir, flags: &Flags<'_>, memory: MemoryBudget) -> 
         machine.mark_diverged();
     }
     log.learn_lineage(lineage::of_data(&log, machine.view().lineage().id).or(joined));
-    let (identity, incarnation) = (log.identity.clone(), log.incarnation);
+    let identity = log.identity.clone();
+    let incarnation = log.incarnation;
     MEMBER_NAMES.learn(machine.view().members().into_iter().map(|member| (member.id, member.name)));
     let Phases { state_ms, log_ms, index_ms, .. } = phases;
     tracing::info!(
@@ -274,7 +275,8 @@ impl Found {
 
     /// Replaces a state store that cannot be used by an empty one, and keeps the damaged files.
     fn replace_lost_state(self, directory: &DataDir, memory: MemoryBudget) -> Result<()> {
-        let (path, reason) = (directory.states().path(self.state_number), self.describe_state());
+        let path = directory.states().path(self.state_number);
+        let reason = self.describe_state();
         // The files must be closed first.
         drop(self);
         let emptied = StateStore::replace_lost(&path, memory, directory.data_key(), &reason)?;

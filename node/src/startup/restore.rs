@@ -37,7 +37,8 @@ pub struct Request<'a> {
 pub(super) async fn running_cluster(founding: &Founding, tls: &PeerTls) -> Result<Option<ClusterId>> {
     let others = founding.members.iter().filter(|(member, _)| *member != founding.member);
     let urls: Vec<Vec<Url>> = others.filter_map(|(_, urls)| Url::list(urls).ok()).collect();
-    let (mut running, mut doubt) = (None, None);
+    let mut running = None;
+    let mut doubt = None;
     for reply in join_all(urls.iter().map(|urls| transport::request_members(urls, tls))).await {
         if let Ok(ClusterReply::Members(found)) = reply {
             ensure!(
@@ -65,7 +66,8 @@ pub(super) fn run(request: &Request<'_>, restore: Restore) -> Result<()> {
     if request.running == Some(request.founding.cluster) {
         return Ok(());
     }
-    let (marker, from) = (request.directory.root().join(MARKER), request.location.display());
+    let marker = request.directory.root().join(MARKER);
+    let from = request.location.display();
     tracing::info!(target: "quorate", %from, "restoring the backup (--restore-from)");
     durable::replace(&marker, &[]).map_err(failed("create", &marker))?;
     let restored = restore(request).inspect_err(|_| drop(discard_unfinished(request.directory)));

@@ -209,7 +209,8 @@ impl RunningMember {
             durable: Arc::default(),
             slow_syncs: Arc::new(SlowSyncs::new(config.spans.is_some())),
         };
-        let (durable, slow_syncs) = (Arc::clone(&listener.durable), Arc::clone(&listener.slow_syncs));
+        let durable = Arc::clone(&listener.durable);
+        let slow_syncs = Arc::clone(&listener.slow_syncs);
         let start_wal = if config.unsafe_no_fsync { Wal::start_unsynced } else { Wal::start };
         let (wal, _) = start_wal(directory.wal(), listener)?;
         let store_queue = state_queue.clone();
@@ -221,7 +222,8 @@ impl RunningMember {
         let shared = Arc::new(Shared::new(facts, machine.view()));
         // The free space must be the first input, before a replay of the log writes rows to a full disk.
         watch_disk(&directory, Arc::clone(&shared), log_queue.clone())?;
-        let (snapshots, compactions) = (SnapshotMetrics::default(), CompactionMetrics::default());
+        let snapshots = SnapshotMetrics::default();
+        let compactions = CompactionMetrics::default();
         let mut metrics = Registry::default();
         snapshots.register(&mut metrics);
         compactions.register(&mut metrics);
@@ -346,7 +348,8 @@ impl RunningMember {
     /// content, the state half ends the process.
     async fn compare_import(&self) {
         let member = self.context.shared.member.member;
-        let (mut proposed, mut warned) = (Instant::now(), Vec::new());
+        let mut proposed = Instant::now();
+        let mut warned = Vec::new();
         while let Some(check) = self.backend.current().import_check().cloned() {
             let differing: Vec<String> = check.differing().map(|other| other.to_string()).collect();
             if differing != warned {
@@ -401,7 +404,8 @@ impl RunningMember {
         // While a lost state is replaced, every attempt fails for the same reason.
         let mut logged = None;
         while !(is_current && is_known()) {
-            let (context, mut timeline) = (Context::internal(None), Timeline::default());
+            let context = Context::internal(None);
+            let mut timeline = Timeline::default();
             let outcome = if is_current {
                 let draw = self.backend.current().lineage().draw(new_lineage());
                 let command = draw.unwrap_or_else(|| Command::Publish(attributes.clone()));
@@ -438,7 +442,8 @@ impl RunningMember {
         let options = self.context.server_context.options();
         loop {
             sleep(DIAGNOSIS_AFTER).await;
-            let (raft, view) = (self.backend.status().raft, self.backend.current());
+            let raft = self.backend.status().raft;
+            let view = self.backend.current();
             let is_named =
                 view.members().iter().any(|known| known.id == raft.member && !known.name.is_empty());
             let is_joining = graduates && raft.is_learner;

@@ -103,7 +103,8 @@ mod tests {
         let path = folder.path().join("notify");
         let received = UnixDatagram::bind(&path).unwrap();
         let manager = ServiceManager { socket: Some(path.into()), watchdog: Some(Duration::from_millis(3)) };
-        let (asked, is_blocked) = (Cell::new(0), Notify::new());
+        let asked = Cell::new(0);
+        let is_blocked = Notify::new();
         let reports = manager.report_while(async || {
             asked.set(asked.get() + 1);
             if asked.get() == 4 {

@@ -82,7 +82,8 @@ impl Sponsor {
         if let Some(plan) = self.open_plan().filter(|_| self.auto_join && application.token == self.token) {
             return Ok(JoinReply::Founded(plan));
         }
-        let (cluster, own) = (self.shared.member.cluster, self.shared.member.member);
+        let cluster = self.shared.member.cluster;
+        let own = self.shared.member.member;
         let roster = || Roster::new(&self.backend.current(), &self.announced);
         if let Err(reply) = application.check(&self.token, cluster, &roster()) {
             return Ok(reply);

@@ -73,7 +73,8 @@ mod tests {
         let states = ["state", "state-1"];
         for moved in 0..=states.len() {
             let root = tempfile::tempdir().unwrap();
-            let (member, unfinished) = (root.path().join("member"), root.path().join(UNFINISHED));
+            let member = root.path().join("member");
+            let unfinished = root.path().join(UNFINISHED);
             fs::create_dir_all(&unfinished).unwrap();
             for (at, state) in states.iter().enumerate() {
                 let parent = if at < moved { &unfinished } else { &member };

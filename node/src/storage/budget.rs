@@ -52,7 +52,9 @@ mod tests {
 
     #[test]
     fn calm_work_shares_one_fifth_of_the_time_and_yields_to_urgent_work() {
-        let (budget, begun, ms) = (DiskBudget(Mutex::new(None)), Instant::now(), Duration::from_millis);
+        let budget = DiskBudget(Mutex::new(None));
+        let begun = Instant::now();
+        let ms = Duration::from_millis;
         let steps = [(10, 10, Calm), (10, 10, Calm), (10, 10, Urgent), (100, 10, Calm), (900, 700, Urgent)];
         let pauses = steps.map(|(at, step, urgency)| budget.pause_at(begun + ms(at), ms(step), urgency));
         assert_eq!(pauses, [40, 80, 10, 70, 100].map(ms));

@@ -370,7 +370,8 @@ mod tests {
 
     #[test]
     fn readable_log_segments_are_made_private() {
-        let (root, wal) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let root = tempfile::tempdir().unwrap();
+        let wal = tempfile::tempdir().unwrap();
         let segment = wal.path().join("0000000000000001.wal");
         fs::write(&segment, []).unwrap();
         fs::set_permissions(&segment, fs::Permissions::from_mode(0o644)).unwrap();
@@ -381,7 +382,8 @@ mod tests {
     #[test]
     fn the_default_place_of_the_log_is_not_separate() {
         let temporary = tempfile::tempdir().unwrap();
-        let (root, other) = (temporary.path().join("root"), temporary.path().join("other"));
+        let root = temporary.path().join("root");
+        let other = temporary.path().join("other");
         let default = root.join("member/wal");
         for exists in [false, true] {
             assert_eq!(separate_wal(&root, None).unwrap(), None);
@@ -523,7 +525,8 @@ mod tests {
 
     #[test]
     fn a_wal_dir_with_a_log_of_etcd_is_rejected() {
-        let (root, wal) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let root = tempfile::tempdir().unwrap();
+        let wal = tempfile::tempdir().unwrap();
         fs::write(wal.path().join("0000000000000001-00000000000000af.wal"), b"x").unwrap();
         assert!(matches!(DataDir::open(root.path(), Some(wal.path())), Err(StorageError::Etcd(_))));
     }

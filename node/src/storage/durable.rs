@@ -73,7 +73,8 @@ mod tests {
     #[test]
     fn a_rename_can_be_repeated_but_needs_one_of_the_names() {
         let directory = tempfile::tempdir().unwrap();
-        let (from, to) = (directory.path().join("from"), directory.path().join("to"));
+        let from = directory.path().join("from");
+        let to = directory.path().join("to");
         assert_eq!(rename(&from, &to).unwrap_err().kind(), io::ErrorKind::NotFound);
         fs::create_dir(&from).unwrap();
         rename(&from, &to).unwrap();

@@ -24,7 +24,8 @@ pub fn file_system(path: &Path) -> io::Result<FileSystem> {
 /// # Errors
 /// The thread cannot be started.
 pub fn watch(state: &Path, wal: &Path, report: impl Fn(DiskSpace) + Send + 'static) -> io::Result<()> {
-    let (state, wal) = (state.to_owned(), wal.to_owned());
+    let state = state.to_owned();
+    let wal = wal.to_owned();
     // After a failed measurement, the previous one stays valid. A broken disk fails the next write.
     let measure = move || {
         if let (Ok(state), Ok(wal)) = (file_system(&state), file_system(&wal)) {

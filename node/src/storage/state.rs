@@ -331,7 +331,9 @@ impl StateStore {
         fs::create_dir_all(path).map_err(failed("create", path))?;
         strays::move_aside(path)?;
         let mut marks = MarkFile::open(path).map_err(failed("open the sync mark in", path))?;
-        let (mut repaired, mut unchecked, mut damaged) = (None, Vec::new(), Vec::new());
+        let mut repaired = None;
+        let mut unchecked = Vec::new();
+        let mut damaged = Vec::new();
         let is_suspect = path.join(SUSPECT).exists();
         let found = version(path)?;
         // fjall reports a newer format like damage. Zero remains after a power failure during the first

@@ -310,7 +310,8 @@ impl Wal {
                 writer.run(queue);
             })
             .map_err(failed("start thread for", directory))?;
-        let (background, home) = (preparer.clone(), directory.to_owned());
+        let background = preparer.clone();
+        let home = directory.to_owned();
         let background = thread("wal-prepare")
             .spawn(move || background.run(&home))
             .map_err(failed("start thread for", directory))?;
@@ -421,7 +422,8 @@ impl<L: WalListener> WalWriter<L> {
     }
 
     fn recycle(&mut self, from: SegmentId, to: SegmentId) -> Result<(), WalError> {
-        let (old, new) = (self.path(from), self.path(to));
+        let old = self.path(from);
+        let new = self.path(to);
         fs::rename(&old, &new).map_err(failed("rename", &old))?;
         if let Some(file) = self.files.remove(&from) {
             self.files.insert(to, file);
@@ -497,7 +499,8 @@ fn group(ops: Vec<WalOp>) -> Vec<WalOp> {
                 && begin + before.len() as u64 == *offset
                 && before.len() + bytes.len() <= JOINED_BYTES
             {
-                (*offset, *bytes) = (*begin, [&before[..], &bytes[..]].concat().into());
+                *offset = *begin;
+                *bytes = [&before[..], &bytes[..]].concat().into();
                 grouped.pop();
             }
         }

@@ -37,7 +37,8 @@ impl AuditFile {
         let (writing, written) = channel();
         let lines = log.clone();
         let run = move || {
-            let (_writing, mut writer) = (writing, Writer::default());
+            let _writing = writing;
+            let mut writer = Writer::default();
             while let Some(came) = lines.take() {
                 match writer.write(&came, |piece| file.write(piece)) {
                     0 => {}
@@ -122,7 +123,8 @@ mod tests {
 
     #[test]
     fn lost_lines_are_counted_and_writing_resumes() {
-        let (mut writer, mut written) = (Writer::default(), Vec::new());
+        let mut writer = Writer::default();
+        let mut written = Vec::new();
         assert_eq!(writer.write(b"a\n", |piece| written.write_all(piece)), 0);
         let mut half = |piece: &[u8]| {
             written.push(piece[0]);

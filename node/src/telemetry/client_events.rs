@@ -14,7 +14,8 @@ use std::{
 pub fn log(server_context: &ServerContext, slow_syncs: Arc<SlowSyncs>) {
     let options = server_context.options();
     let expected = Expected { request: options.slow_request, apply: options.slow_apply };
-    let (failed_logins, slow_requests) = (Throttle::of_rejections(), Throttle::of_rejections());
+    let failed_logins = Throttle::of_rejections();
+    let slow_requests = Throttle::of_rejections();
     let observations = server_context.observations().clone();
     server_context.on_event(move |event| match event {
         ServerEvent::FailedLogin(login) => log_failed_login(&login, &failed_logins),
@@ -100,7 +101,8 @@ fn log_slow_request(
 ) {
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let is_read = request.kind.is_read();
-    let (of_reads, of_writes) = (phases.filter(|_| is_read), phases.filter(|_| !is_read));
+    let of_reads = phases.filter(|_| is_read);
+    let of_writes = phases.filter(|_| !is_read);
     tracing::warn!(
         target: "quorate",
         took = ?request.took,

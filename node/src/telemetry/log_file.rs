@@ -88,7 +88,9 @@ impl LogFile {
         file.set_permissions(before.permissions())?;
         // Only root can change the owner. Without root, the file already has the right owner.
         let _ = fchown(&file, Some(before.uid()), Some(before.gid()));
-        (self.file, self.bytes, self.ended) = (file, 0, ended);
+        self.file = file;
+        self.bytes = 0;
+        self.ended = ended;
         let _ = self.tidy.try_send(());
         Ok(())
     }

@@ -252,7 +252,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'stat
         let mut fields = Fields::default();
         event.record(&mut fields);
         fields.others = MEMBER_NAMES.add_to(&fields.message, fields.others);
-        let (level, now) = (level_name(*event.metadata().level()), local_time());
+        let level = level_name(*event.metadata().level());
+        let now = local_time();
         match self.0 {
             LogFormat::Json => write_json(out, level, &timestamp(now), &caller(event, &fields), &fields),
             LogFormat::Console => write_console(out, level, &timestamp(now), &fields),
@@ -266,7 +267,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'stat
 
 fn write_json(mut out: Writer<'_>, level: &str, time: &str, caller: &str, fields: &Fields) -> fmt::Result {
     let string = |text: &str| Value::from(text).to_string();
-    let (caller, message) = (string(caller), string(&fields.message));
+    let caller = string(caller);
+    let message = string(&fields.message);
     write!(out, r#"{{"level":"{level}","ts":"{time}","caller":{caller},"msg":{message}"#)?;
     for (name, value) in &fields.others {
         write!(out, ",{}:{value}", string(name))?;

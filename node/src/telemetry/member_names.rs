@@ -39,7 +39,8 @@ impl MemberNames {
     /// Adds `remote-peer-name` after a field such as `remote-peer-id`, and `member-names` for IDs inside of
     /// texts. The texts stay unchanged, because programs search them and operators copy commands from them.
     pub(crate) fn add_to(&self, message: &str, fields: Map<String, Value>) -> Map<String, Value> {
-        let (mut named, mut mentioned) = (Map::new(), self.mentioned_in(message));
+        let mut named = Map::new();
+        let mut mentioned = self.mentioned_in(message);
         for (key, value) in fields {
             let text = value.as_str().unwrap_or_default();
             if let Some(name) = self.name_of(text) {
@@ -77,7 +78,9 @@ mod tests {
 
     #[test]
     fn ids_in_fields_and_in_texts_get_their_newest_names() {
-        let (names, a, b) = (MemberNames::new(), MemberId(0xaaaa_0001), MemberId(0xbbbb_0002));
+        let names = MemberNames::new();
+        let a = MemberId(0xaaaa_0001);
+        let b = MemberId(0xbbbb_0002);
         let learned = [(a, "old"), (b, "b"), (a, "a"), (b, ""), (MemberId(2), "short")];
         names.learn(learned.map(|(id, name)| (id, name.to_owned())));
         let mut fields = json!({

@@ -95,7 +95,8 @@ fn status_bytes(status: &str, field: &str) -> Option<u64> {
 /// A field of `/proc/self/net/netstat`, where a line with names comes before the line with their values.
 fn ip_bytes(netstat: &str, field: &str) -> Option<u64> {
     let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("IpExt: "));
-    let (names, values) = (lines.next()?, lines.next()?);
+    let names = lines.next()?;
+    let values = lines.next()?;
     names.split(' ').zip(values.split(' ')).find(|(name, _)| *name == field)?.1.parse().ok()
 }
 

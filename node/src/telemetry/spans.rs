@@ -58,12 +58,14 @@ impl Spans {
                 resource.with_attribute(KeyValue::new("service.instance.id", settings.instance_id.clone()));
         }
         exporter.set_resource(&resource.build());
-        let (ended, dropped) = (Counter::default(), Counter::default());
+        let ended = Counter::default();
+        let dropped = Counter::default();
         let help = "Spans of requests for tracing, including dropped ones";
         registry.register("quorate_spans", help, ended.clone());
         let help = "Spans that were dropped because the collector was unreachable or too slow";
         registry.register("quorate_spans_dropped", help, dropped.clone());
-        let ((queue, spans), (flushes, asked)) = (mpsc::channel(QUEUED_MAX), mpsc::channel(1));
+        let (queue, spans) = mpsc::channel(QUEUED_MAX);
+        let (flushes, asked) = mpsc::channel(1);
         let sender = SpanSender { exporter, spans, asked, dropped: dropped.clone(), is_broken: false };
         tokio::spawn(sender.run());
         let rate = f64::from(settings.sampling_rate) / f64::from(MILLION);
@@ -183,7 +185,8 @@ mod tests {
     #[test]
     fn a_full_queue_drops_spans_and_counts_them() {
         let (queue, mut spans) = mpsc::channel(2);
-        let (ended, dropped) = (Counter::default(), Counter::default());
+        let ended = Counter::default();
+        let dropped = Counter::default();
         let provider = SdkTracerProvider::builder()
             .with_span_processor(SpanQueue { queue, ended: ended.clone(), dropped: dropped.clone() })
             .build();

@@ -43,7 +43,8 @@ impl Throttle {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let due = now.saturating_duration_since(state.refilled).as_nanos() / self.interval.as_nanos().max(1);
         if due >= u128::from(self.burst - state.tokens) {
-            (state.tokens, state.refilled) = (self.burst, now);
+            state.tokens = self.burst;
+            state.refilled = now;
         } else {
             let due = u32::try_from(due).unwrap_or(u32::MAX);
             state.tokens += due;

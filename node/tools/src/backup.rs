@@ -203,8 +203,8 @@ fn follow_member() {
 
 impl Backup<'_> {
     async fn run(&self) -> Outcome {
-        let (mut terminate, mut interrupt) =
-            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut interrupt = signal(SignalKind::interrupt())?;
         let stop = async {
             tokio::select! {
                 _ = terminate.recv() => {}
@@ -305,7 +305,8 @@ impl Backup<'_> {
         &self,
         work: F,
     ) -> impl Future<Output = Result<T>> + use<T, F> {
-        let (store, (done, result)) = (Arc::clone(&self.store), oneshot::channel());
+        let store = Arc::clone(&self.store);
+        let (done, result) = oneshot::channel();
         let started = std::thread::Builder::new().spawn(move || drop(done.send(work(&store))));
         async move {
             started.context("cannot start a thread; check the limit of processes (ulimit -u)")?;

@@ -29,7 +29,8 @@ const SWITCHES: [&str; 15] = [
 /// `allows_prefixes`, the beginning of a name is enough if it is unique.
 pub fn commands_first(mut tree: &Command, words: &[OsString], allows_prefixes: bool) -> Vec<OsString> {
     let mut rest = words.iter().cloned().peekable();
-    let (mut names, mut flags) = (Vec::from_iter(rest.next()), Vec::new());
+    let mut names = Vec::from_iter(rest.next());
+    let mut flags = Vec::new();
     while tree.has_subcommands()
         && let Some(word) = rest.peek().map(|word| word.to_string_lossy().into_owned())
         && word != "--"

@@ -47,7 +47,8 @@ pub async fn run(options: Options) -> Outcome {
     if let Some(parent) = options.member_of {
         match member::replace_this_process(parent, &options.member_flags)? {}
     }
-    let (cluster, ledger) = (Cluster::new(options.free_ports)?, Ledger::default());
+    let cluster = Cluster::new(options.free_ports)?;
+    let ledger = Ledger::default();
     tokio::select! {
         // The signal handlers are installed before the first member starts.
         biased;
@@ -104,7 +105,8 @@ async fn start(cluster: &Cluster) -> Result<()> {
 
 /// Returns when the user quits.
 async fn interact(cluster: &Cluster, ledger: &Ledger) -> Result<()> {
-    let (mut keyboard, mut view) = (Keyboard::open()?, View::open(cluster)?);
+    let mut keyboard = Keyboard::open()?;
+    let mut view = View::open(cluster)?;
     loop {
         view.update(cluster, ledger)?;
         match timeout(FRAME, keyboard.next()).await {

@@ -163,7 +163,8 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
 }
 
 async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
-    let (mut names, mut innermost) = (Vec::new(), parsed);
+    let mut names = Vec::new();
+    let mut innermost = parsed;
     while let Some((name, inner)) = innermost.subcommand() {
         names.push(name);
         innermost = inner;

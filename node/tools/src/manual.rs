@@ -29,7 +29,8 @@ Examples:
 #[must_use]
 pub fn commands() -> Commands {
     let tree = crate::command();
-    let (mut summary, mut details) = (format!("{EXAMPLES}\n\nCommands:\n"), format!("{EXAMPLES}\n"));
+    let mut summary = format!("{EXAMPLES}\n\nCommands:\n");
+    let mut details = format!("{EXAMPLES}\n");
     let mut words = Vec::new();
     for (group, names) in GROUPS {
         summary += &format!("  {group:<13} {}\n", names.join(", "));

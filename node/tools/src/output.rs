@@ -114,7 +114,8 @@ pub(crate) fn etcd_size(bytes: u64) -> String {
 }
 
 pub(crate) fn print_completions(shell: clap_complete::Shell, mut command: clap::Command) -> Result<()> {
-    let (name, mut script) = (command.get_name().to_owned(), Vec::new());
+    let name = command.get_name().to_owned();
+    let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, name, &mut script);
     Ok(print(&String::from_utf8(script)?)?)
 }

@@ -18,7 +18,8 @@ pub fn ask(prompt: &str) -> io::Result<String> {
         return print("\n").and(answer);
     };
     // A signal would end the process with the echo off. So Ctrl-C only ends the line, and its signal follows later.
-    let (mut silent, interrupt) = (original.clone(), original.special_codes[SpecialCodeIndex::VINTR]);
+    let mut silent = original.clone();
+    let interrupt = original.special_codes[SpecialCodeIndex::VINTR];
     silent.local_modes.remove(LocalModes::ECHO);
     silent.special_codes[SpecialCodeIndex::VINTR] = NO_KEY;
     silent.special_codes[SpecialCodeIndex::VEOL] = interrupt;

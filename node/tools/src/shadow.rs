@@ -186,7 +186,8 @@ impl<'a> Session<'a> {
 
     /// Follows one run until the end, a difference or a gap.
     async fn follow(&mut self) -> Result<()> {
-        let (identity, mut retry) = (self.shadow.identity()?, STATUS_INTERVAL);
+        let identity = self.shadow.identity()?;
+        let mut retry = STATUS_INTERVAL;
         self.known = LogId::default();
         self.shadow.resume()?;
         while self.shadow.applied().is_none() {
@@ -203,7 +204,8 @@ impl<'a> Session<'a> {
         ))?;
         let mut interval = FIRST_COMPARISON.min(self.options.compare_every);
         let [mut ask, mut save] = [Instant::now(); 2];
-        let (mut compare, mut print) = (ask + interval, ask + PRINT_INTERVAL);
+        let mut compare = ask + interval;
+        let mut print = ask + PRINT_INTERVAL;
         while !Shadow::is_asked_to_stop(&self.directory) {
             self.shadow.advance(self.known)?;
             if has_come(&mut ask, STATUS_INTERVAL) {
@@ -223,7 +225,8 @@ impl<'a> Session<'a> {
                 continue;
             }
             if !self.download(&identity).await? {
-                (compare, retry) = (Instant::now() + retry, (2 * retry).min(RETRY_MAX));
+                compare = Instant::now() + retry;
+                retry = (2 * retry).min(RETRY_MAX);
                 continue;
             }
             self.shadow.compare(self.known)?;
@@ -231,7 +234,8 @@ impl<'a> Session<'a> {
                 break;
             }
             print_line(self.update(|report| report.line()))?;
-            (interval, retry) = ((2 * interval).min(self.options.compare_every), STATUS_INTERVAL);
+            interval = (2 * interval).min(self.options.compare_every);
+            retry = STATUS_INTERVAL;
             compare = Instant::now() + interval;
         }
         Ok(())
@@ -239,7 +243,8 @@ impl<'a> Session<'a> {
 
     /// Asks the endpoints for their status. Returns the member whose files the shadow reads, if it answers.
     async fn find_member(&mut self, identity: &Identity) -> Result<Option<&'a Channel>> {
-        let (client, mut reasons) = (self.client, Vec::new());
+        let client = self.client;
+        let mut reasons = Vec::new();
         for (address, member) in client.members() {
             let status = timeout(STATUS_INTERVAL * 2, client.ask_member(member, member_status)).await;
             match status.map(|status| status.map(|status| (status.header.unwrap_or_default(), status))) {
@@ -266,7 +271,8 @@ impl<'a> Session<'a> {
 
     /// Saves a snapshot of etcd that has all entries of the shadow. Returns `false` if etcd has sent none.
     async fn download(&mut self, identity: &Identity) -> Result<bool> {
-        let (client, path) = (self.client, self.shadow.snapshot_path());
+        let client = self.client;
+        let path = self.shadow.snapshot_path();
         // The first snapshot also becomes a state.
         let copies = if self.shadow.applied().is_some() { 1 } else { 2 };
         self.require_space(copies * self.shadow.disk_bytes().1)?;

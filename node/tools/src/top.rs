@@ -70,7 +70,8 @@ struct Missing {
 }
 
 pub async fn run(client: &Client, options: Options) -> Outcome {
-    let (console, request) = (Console::new(client), json!({ "by": options.by }));
+    let console = Console::new(client);
+    let request = json!({ "by": options.by });
     if options.write_out != Format::Table {
         let all: Value = console.ask("top", &request).await?;
         print(&if options.write_out == Format::Json { output::json(&all)? } else { output::yaml(&all)? })?;

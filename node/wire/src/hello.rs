@@ -80,7 +80,8 @@ impl Hello {
         if self.to == receiver || is_no_member {
             return Ok(admitted?);
         }
-        let (member, theirs) = (self.from.member, self.from.cluster);
+        let member = self.from.member;
+        let theirs = self.from.cluster;
         Err(PeerRejection::Rejected(if theirs == ours {
             format!(
                 "this URL belongs to member {receiver}, not to member {}; check the peer URLs with `quorate \

@@ -74,9 +74,11 @@ fn a_killed_demo_leaves_no_member_and_the_next_restores_its_terminal() {
     }
 
     let terminal = openpty(None, None).unwrap();
-    let (master, slave) = (File::from(terminal.master), terminal.slave);
+    let master = File::from(terminal.master);
+    let slave = terminal.slave;
     let modes = || tcgetattr(&slave).unwrap().local_flags;
-    let (original, handle) = (modes(), || slave.try_clone().unwrap());
+    let original = modes();
+    let handle = || slave.try_clone().unwrap();
     let process = command(folder.path()).stdin(handle()).stdout(handle()).spawn().unwrap();
     let mut demo = Demo::new(process, master.try_clone().unwrap(), master);
     demo.read_until("READ BACK");
@@ -115,7 +117,8 @@ struct Demo {
 impl Demo {
     fn with_pipes(folder: &Path) -> Self {
         let mut process = command(folder).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (input, output) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
+        let input = process.stdin.take().unwrap();
+        let output = process.stdout.take().unwrap();
         Self::new(process, input, output)
     }
 

@@ -21,7 +21,8 @@ const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 /// Adds the flags of a member with free ports and its data below `folder`. Returns its address for clients.
 fn add_flags(command: &mut Command, folder: &Path) -> String {
     let [address, peer] = [(); 2].map(|()| ports::free_address().unwrap());
-    let (client, peer) = (format!("http://{address}"), format!("http://{peer}"));
+    let client = format!("http://{address}");
+    let peer = format!("http://{peer}");
     command
         .args(["--data-dir", folder.join("data").to_str().unwrap()])
         .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])

@@ -72,9 +72,11 @@ fn of_a_member() -> String {
 
 /// The metrics of events that need other members and failures.
 fn of_peers() -> String {
-    let (traffic, mut snapshots, mut registry) =
-        (Traffic::default(), SnapshotMetrics::default(), Registry::default());
-    let (peer, last) = (MemberId(2), LogId::default());
+    let traffic = Traffic::default();
+    let mut snapshots = SnapshotMetrics::default();
+    let mut registry = Registry::default();
+    let peer = MemberId(2);
+    let last = LogId::default();
     let _ = (traffic.connected(peer, peer), traffic.pings_to(peer));
     let _ = (traffic.sent_to(peer), traffic.received_from(peer));
     traffic.send_failed(peer);
@@ -108,7 +110,8 @@ fn rows(text: &str) -> BTreeMap<&str, String> {
         let name = if kind == "counter" { sample.split(['{', ' ']).next().expect(sample) } else { name };
         let labels = sample.split(['{', ',']).filter_map(|label| label.split_once("=\""));
         let labels: BTreeSet<String> = labels.map(|(label, _)| format!(" `{label}`")).collect();
-        let (labels, help) = (Vec::from_iter(labels).join(","), help.trim_end_matches('.'));
+        let labels = Vec::from_iter(labels).join(",");
+        let help = help.trim_end_matches('.');
         rows.insert(name, format!("| `{name}` | {kind} |{labels} | {help} |\n"));
     }
     rows
@@ -127,9 +130,12 @@ fn metrics_page_lists_the_metrics_of_a_member() {
     const END: &str = "\n<!-- End of the generated tables. -->\n";
     let path =
         std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo") + "/../../docs/reference/metrics.md";
-    let (page, text) = (fs::read_to_string(&path).unwrap(), of_a_member() + &of_peers());
-    let (before, after) = (page.split_once(BEGIN).expect(BEGIN).0, page.split_once(END).expect(END).1);
-    let (rows, mut tables) = (rows(&text), String::new());
+    let page = fs::read_to_string(&path).unwrap();
+    let text = of_a_member() + &of_peers();
+    let before = page.split_once(BEGIN).expect(BEGIN).0;
+    let after = page.split_once(END).expect(END).1;
+    let rows = rows(&text);
+    let mut tables = String::new();
     for (section, _) in SECTIONS {
         tables += &format!("\n## {section}\n\n| metric | type | labels | meaning |\n|---|---|---|---|\n");
         tables.extend(rows.iter().filter(|(name, _)| heading(name) == section).map(|(_, row)| row.as_str()));

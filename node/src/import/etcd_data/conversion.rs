@@ -95,8 +95,8 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted> {
     notes.extend(log.torn.iter().map(|torn| format!("the log of etcd ends as after a crash, with {torn}")));
     let (cluster, member) = log.identity.context("the write-ahead log does not name the member")?;
     let after = |index| log.entries.partition_point(|entry| entry.id.index <= index);
-    let (past, rest) =
-        (&log.entries[after(snapshot.last.index)..after(applied)], &log.entries[after(applied)..]);
+    let past = &log.entries[after(snapshot.last.index)..after(applied)];
+    let rest = &log.entries[after(applied)..];
 
     let last = past.last().map_or(snapshot.last, |entry| entry.id);
     let is_whole = snapshot.last.index.0 + past.len() as u64 == applied.0;
@@ -330,7 +330,8 @@ impl Replay {
             if entry.is_member_change {
                 let changes = self.members.change(&member_change(entry)?, self.flags.learners_max)?;
                 self.count(changes)?;
-                let (request, configuration) = (Some(request(self)), self.members.configuration());
+                let request = Some(request(self));
+                let configuration = self.members.configuration();
                 return Ok((changes > 0).then_some(Payload::Configuration { request, configuration }));
             }
             let command = self.command(&entry.data)?.map(|(caller, command)| {

@@ -158,8 +158,9 @@ impl V2Request {
             ("PUT", None, None) => Condition::Set,
             _ => return None,
         };
-        let (value, is_directory, refresh) =
-            (as_in_json(&self.value).into(), self.is_directory, self.refresh);
+        let value = as_in_json(&self.value).into();
+        let is_directory = self.is_directory;
+        let refresh = self.refresh;
         Some(Change::Write(Write { value, is_directory, ttl_s: None, refresh, condition }))
     }
 }

@@ -94,12 +94,14 @@ impl Start {
     /// Reads the log up to the start. Only the log and a file `*.snap` have the v2 store.
     fn reach(self, places: &Places, flags: Flags) -> Result<(Source, Replay)> {
         let applied = self.applied.index;
-        let (mut replay, mut replayed) = (Replay::without_store(self.members, flags), applied);
+        let mut replay = Replay::without_store(self.members, flags);
+        let mut replayed = applied;
         if self.has_v2_store {
             let snapshot = newest_snapshot(&places.snap, applied, &mut Vec::new());
             let snapshot = snapshot.map_err(|_| Gap("etcd is replacing its files of snapshots".into()))?;
             if snapshot.has_v2_store() {
-                (replay, replayed) = (Replay::of_store(&snapshot, flags)?, snapshot.last.index);
+                replay = Replay::of_store(&snapshot, flags)?;
+                replayed = snapshot.last.index;
             }
         }
         let first = self.mark.map_or(replayed, |mark| replayed.min(LogIndex(mark.id.index.0 - 1)));
@@ -127,7 +129,8 @@ impl Follower {
         database: &Database<DatabaseFile>,
         mut state: EtcdState,
     ) -> Result<Self> {
-        let (applied, has_v2_store) = (state.applied, state.has_members_in_v2_store());
+        let applied = state.applied;
+        let has_v2_store = state.has_members_in_v2_store();
         let start = Start {
             applied,
             members: Members::of_database(&state)?,
@@ -154,7 +157,8 @@ impl Follower {
     ) -> Result<Self> {
         let replica = Replica::open(directory)
             .map_err(|error| Gap(format!("the state of the shadow is lost: {error:#}")))?;
-        let (view, mark) = (replica.view(), Some(mark));
+        let view = replica.view();
+        let mark = Some(mark);
         let applied = view.applied();
         ensure!(
             mark.is_some_and(|mark| mark.id.index <= applied.index),
@@ -174,10 +178,12 @@ impl Follower {
     /// Applies one batch of the entries up to `last`. Returns whether more work may be left. `known`: see
     /// [`Tail::next`].
     pub fn advance(&mut self, last: LogIndex, known: LogId) -> Result<bool> {
-        let (mut entries, mut bytes) = (0, 0);
+        let mut entries = 0;
+        let mut bytes = 0;
         while entries < BATCH_ENTRIES && bytes < BATCH_BYTES && self.replica.applied().index < last {
             let Some(entry) = self.source.next(self.replica.applied().index, known)? else { break };
-            (entries, bytes) = (entries + 1, bytes + entry.data.len());
+            entries = entries + 1;
+            bytes = bytes + entry.data.len();
             self.replica.apply(self.replay.convert_certain(&entry)?)?;
             self.mark = Some(Mark::of(&entry));
         }
@@ -218,7 +224,8 @@ impl Follower {
         {
             self.catch_up(self.replica.applied().index.next(), known)?;
             if Difference::beside_keys(&self.replica.view(), state, newest).is_empty() {
-                (view, other) = (self.replica.view(), None);
+                view = self.replica.view();
+                other = None;
             }
         }
         Ok(Difference::in_keys(&view, database, state, from).context("cannot compare the keys")?.or(other))
@@ -232,7 +239,8 @@ impl Follower {
         from: Revision,
     ) -> Result<Option<Difference>> {
         self.catch_up(state.applied.index, state.applied)?;
-        let (view, newest) = (self.replica.view(), database.newest_revision()?);
+        let view = self.replica.view();
+        let newest = database.newest_revision()?;
         let is_ahead = view.applied().index > state.applied.index;
         let may_differ = |found: &Difference| match found.part {
             Part::Revision => view.revision() > found.revision,

@@ -103,7 +103,8 @@ impl Members {
     /// Returns whether the member exists.
     pub fn publish(&mut self, attributes: &MemberAttributes) -> bool {
         let Some(known) = self.current.get_mut(&attributes.member) else { return false };
-        (known.name, known.client_urls) = (attributes.name.clone(), attributes.client_urls.clone());
+        known.name = attributes.name.clone();
+        known.client_urls = attributes.client_urls.clone();
         true
     }
 
@@ -113,7 +114,8 @@ impl Members {
     /// # Errors
     /// The first difference, and the next step.
     pub fn compare_with_raft(&self, snapshot: &EtcdSnapshot, changes: &[MemberChange]) -> Result<()> {
-        let (mut voters, mut certain) = (snapshot.voters.clone(), &snapshot.voters | &snapshot.learners);
+        let mut voters = snapshot.voters.clone();
+        let mut certain = &snapshot.voters | &snapshot.learners;
         let mut possible = certain.clone();
         for MemberChange { kind, member, context } in changes {
             match kind {
@@ -228,7 +230,8 @@ mod tests {
     #[test]
     fn a_list_that_differs_from_raft_is_rejected() {
         let mut members = Members::default();
-        let (added, none) = (change(Add, 7, LEARNER), EtcdSnapshot::default());
+        let added = change(Add, 7, LEARNER);
+        let none = EtcdSnapshot::default();
         members.change(&added, 1).unwrap();
         let compare = |snapshot, changes: &[_]| match members.compare_with_raft(snapshot, changes) {
             Ok(()) => String::new(),

@@ -86,7 +86,8 @@ impl Places {
     /// The disk fails.
     pub fn find(&self) -> Result<Found> {
         let moved = self.moved_database();
-        let (has_database, has_log) = (exists(&self.database())?, data_dir::has_log_of_etcd(&self.log));
+        let has_database = exists(&self.database())?;
+        let has_log = data_dir::has_log_of_etcd(&self.log);
         if let Some(moved) = &moved
             && self.unfinished().has_state()?
         {

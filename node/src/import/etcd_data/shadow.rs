@@ -272,15 +272,16 @@ impl Shadow {
         let (database, state) = self.take_snapshot()?;
         self.require_origin(state.has_members_in_v2_store())?;
         let follower = self.following()?;
-        let (difference, now) =
-            (follower.compare((&database, &state), Revision(0), known)?, Moment::of(follower));
+        let difference = follower.compare((&database, &state), Revision(0), known)?;
+        let now = Moment::of(follower);
         if difference.is_some() {
             // If the files of etcd were replaced meanwhile, the difference means nothing.
             follower.check_log()?;
         }
         if let Some(run) = &mut self.record.run {
             if difference.is_none() {
-                (run.equal, run.comparisons) = (now, run.comparisons + 1);
+                run.equal = now;
+                run.comparisons = run.comparisons + 1;
             }
             run.difference = difference;
         }

@@ -105,7 +105,9 @@ impl Tail {
         let Some(next) = next else { return Ok(false) };
         // etcd completes a file before it creates the next one, but it may have done both since the read above.
         if !self.read_records()? {
-            (self.file, self.offset, self.overlap) = (next, 0, Vec::new());
+            self.file = next;
+            self.offset = 0;
+            self.overlap = Vec::new();
         }
         Ok(true)
     }
@@ -138,7 +140,8 @@ impl Tail {
     }
 
     fn read_bytes(&self, bytes: usize) -> Result<Vec<u8>> {
-        let (path, overlap) = (self.file.display(), self.overlap.len());
+        let path = self.file.display();
+        let overlap = self.overlap.len();
         let mut found = match read_at(&self.file, self.offset - overlap as u64, overlap + bytes) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 bail!(Gap(format!("{path} was deleted")))
@@ -193,7 +196,8 @@ impl Tail {
 }
 
 fn read_at(path: &Path, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
-    let (mut file, mut found) = (File::open(path)?, Vec::with_capacity(bytes));
+    let mut file = File::open(path)?;
+    let mut found = Vec::with_capacity(bytes);
     file.seek(SeekFrom::Start(offset))?;
     file.take(bytes as u64).read_to_end(&mut found)?;
     Ok(found)
@@ -204,7 +208,8 @@ pub fn identity(directory: &Path) -> Result<Identity> {
     let file = data_dir::logs_of_etcd(directory).pop();
     let file = file.with_context(|| format!("{} has no log of etcd", directory.display()))?;
     let bytes = read_at(&file, 0, READ_BYTES).with_context(|| format!("cannot read {}", file.display()))?;
-    let (mut records, mut rest) = (EtcdRecords::default(), &bytes[..]);
+    let mut records = EtcdRecords::default();
+    let mut rest = &bytes[..];
     while let Some(frame) = EtcdFrame::first(rest).filter(|frame| frame.end <= rest.len()) {
         if let Ok(EtcdRecord::Identity(cluster, member)) = records.decode(&rest[frame.content]) {
             return Ok(Identity { cluster, member });
@@ -245,7 +250,8 @@ mod tests {
 
     #[test]
     fn an_entry_waits_for_its_commit_and_may_be_replaced_until_then() {
-        let (folder, first) = (tempfile::tempdir().unwrap(), three_entries(&[7; READ_BYTES]));
+        let folder = tempfile::tempdir().unwrap();
+        let first = three_entries(&[7; READ_BYTES]);
         write(folder.path(), (0, 0), &first.bytes);
         let mut tail = Tail::open(folder.path(), LogIndex(1)).unwrap();
         assert_eq!(committed(&mut tail, id(2, 3)), [id(1, 2)]);
@@ -264,7 +270,8 @@ mod tests {
     #[test]
     fn a_log_that_does_not_continue_is_a_gap() {
         let after = |change: &dyn Fn(&mut EtcdLogFile)| {
-            let (folder, mut file) = (tempfile::tempdir().unwrap(), three_entries(b"old"));
+            let folder = tempfile::tempdir().unwrap();
+            let mut file = three_entries(b"old");
             write(folder.path(), (0, 0), &file.bytes);
             let mut tail = Tail::open(folder.path(), LogIndex(0)).unwrap();
             assert_eq!(committed(&mut tail, UNKNOWN).len(), 2);

@@ -97,9 +97,10 @@ impl V2Store {
                 }
                 // This node comes second.
                 ["", "0", "members", id, "raftAttributes"] => {
-                    let (member, raft) =
-                        (members.current.entry(member_id(id)?).or_default(), Member::parse(json)?);
-                    (member.peer_urls, member.is_learner) = (raft.peer_urls, raft.is_learner);
+                    let member = members.current.entry(member_id(id)?).or_default();
+                    let raft = Member::parse(json)?;
+                    member.peer_urls = raft.peer_urls;
+                    member.is_learner = raft.is_learner;
                 }
                 _ => {}
             }
@@ -166,7 +167,8 @@ pub fn with_only_members(members: &Members, cluster_version: &str) -> Vec<u8> {
     let mut root = directory("/");
     root["Children"]["1"] = directory("/1");
     for (path, value) in files {
-        let (mut parent, mut above) = (&mut root, String::new());
+        let mut parent = &mut root;
+        let mut above = String::new();
         for name in path.split('/').skip(1) {
             above = format!("{above}/{name}");
             parent = &mut parent["Children"][name];

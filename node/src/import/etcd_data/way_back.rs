@@ -135,7 +135,8 @@ impl WayBack<'_> {
     }
 
     fn convert(&self, directory: &DataDir, places: &Places, versions: Versions) -> Result<WentBack> {
-        let (memory, segments) = (MemoryBudget::of_process(None), wal::list(directory.wal())?.segments);
+        let memory = MemoryBudget::of_process(None);
+        let segments = wal::list(directory.wal())?.segments;
         let found = Found::read(directory, &segments, memory, LogIndex(0), &|_| {}, &mut Phases::default())?;
         let (Ok(log), Ok(state), true) = (&found.log, &found.state, found.state_found().is_usable()) else {
             bail!(
@@ -197,7 +198,8 @@ fn become_owner(places: &Places) -> Result<()> {
     let log = segments.into_iter().map(|(_, path)| path).chain(data_dir::logs_of_etcd(&places.log)).next();
     let Some(log) = log.filter(|_| geteuid().is_root()) else { return Ok(()) };
     let owner = fs::symlink_metadata(&log).with_context(|| format!("cannot read {}", log.display()))?;
-    let (user, group) = (Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid()));
+    let user = Uid::from_raw(owner.uid());
+    let group = Gid::from_raw(owner.gid());
     if user.is_root() {
         return Ok(());
     }
@@ -209,7 +211,8 @@ fn become_owner(places: &Places) -> Result<()> {
 
 /// Returns the changes of leases.
 fn apply(machine: &mut Machine<FjallReader>, entries: &[Entry]) -> Result<Vec<LeaseChange>> {
-    let (mut effects, mut leases) = (Vec::new(), Vec::new());
+    let mut effects = Vec::new();
+    let mut leases = Vec::new();
     #[expect(clippy::disallowed_methods, reason = "the result stays in memory, and no member runs")]
     machine.step(MachineInput::Apply(Arc::from(entries)), &mut effects);
     machine.flush(&mut effects);
@@ -278,7 +281,8 @@ fn effect(
     if after.compact_revision() != before.compact_revision() {
         return Ok(Some(Effect::Compact(after.compact_revision())));
     }
-    let (mut success, mut bytes) = (Vec::new(), 0);
+    let mut success = Vec::new();
+    let mut bytes = 0;
     let events =
         after.events(before.revision(), usize::MAX, usize::MAX).map_err(|_| anyhow!("cannot be read"))?;
     for event in events {
@@ -322,7 +326,8 @@ fn write_file(places: &Places, path: &Path, fill: impl FnOnce(&mut File) -> io::
     let write = || {
         // The name may be left from an interruption, or be a link.
         let _ = fs::remove_file(&unfinished);
-        let (mut file, model) = (File::create_new(&unfinished)?, fs::metadata(&places.member)?);
+        let mut file = File::create_new(&unfinished)?;
+        let model = fs::metadata(&places.member)?;
         fill(&mut file)?;
         // Only root may give a file away.
         let _ = fchown(&file, Some(model.uid()), Some(model.gid()));
@@ -342,7 +347,8 @@ fn move_aside(places: &Places) -> Result<()> {
     segments.move_aside(&places.log)?;
     let stays =
         |name: &str| ["snap", "wal", LEAVING, wal::LOST_AND_FOUND].contains(&name) || name.starts_with(ASIDE);
-    let (files, aside) = (list(&places.member, |name| !stays(name))?, numbered(&places.member.join(ASIDE)));
+    let files = list(&places.member, |name| !stays(name))?;
+    let aside = numbered(&places.member.join(ASIDE));
     fs::create_dir(&aside).with_context(|| format!("cannot create {}", aside.display()))?;
     for file in files {
         rename(&file, &aside.join(file.file_name().unwrap_or_default()))?;

@@ -52,7 +52,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_acceptor_thread_gets_a_lower_priority_and_a_name() {
-        let ((id_sender, id), (end, ended)) = (mpsc::channel(), mpsc::channel::<()>());
+        let (id_sender, id) = mpsc::channel();
+        let (end, ended) = mpsc::channel::<()>();
         let acceptor = thread::Builder::new().name("actix-server acceptor".into()).spawn(move || {
             let own = fs::read_link("/proc/thread-self").unwrap();
             id_sender.send(own.file_name().unwrap().to_str().unwrap().parse().unwrap()).unwrap();

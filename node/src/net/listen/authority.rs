@@ -188,10 +188,12 @@ pub(super) fn length(head: &[u8; FRAME_HEAD_BYTES]) -> usize {
 }
 
 fn headers(bytes: &[u8]) -> Block {
-    let (mut at, mut fragments) = (0, Vec::new());
+    let mut at = 0;
+    let mut fragments = Vec::new();
     loop {
         let Some(head) = bytes[at..].first_chunk::<FRAME_HEAD_BYTES>() else { return Block::Partial };
-        let (payload, flags) = (at + FRAME_HEAD_BYTES..at + FRAME_HEAD_BYTES + length(head), head[4]);
+        let payload = at + FRAME_HEAD_BYTES..at + FRAME_HEAD_BYTES + length(head);
+        let flags = head[4];
         let kind = if fragments.is_empty() { HEADERS } else { CONTINUATION };
         if head[3] != kind
             || payload.len() > FRAME_BYTES
@@ -203,7 +205,8 @@ fn headers(bytes: &[u8]) -> Block {
         if bytes.len() < payload.end {
             return Block::Partial;
         }
-        let (mut start, mut end) = (payload.start, payload.end);
+        let mut start = payload.start;
+        let mut end = payload.end;
         if kind == HEADERS && flags & PADDED != 0 && start < end {
             end = end.saturating_sub(usize::from(bytes[start]));
             start += 1;
@@ -224,7 +227,8 @@ fn headers(bytes: &[u8]) -> Block {
 
 /// Encodes `block` as frames, with the flags, stream and priority of the original `frames`, without padding.
 fn framed(frames: &[u8], block: &[u8]) -> Bytes {
-    let (flags, stream) = (frames[4], &frames[5..FRAME_HEAD_BYTES]);
+    let flags = frames[4];
+    let stream = &frames[5..FRAME_HEAD_BYTES];
     let priority = FRAME_HEAD_BYTES + usize::from(flags & PADDED != 0);
     let priority = if flags & PRIORITY == 0 { &[][..] } else { &frames[priority..priority + PRIORITY_BYTES] };
     let (first, mut rest) = block.split_at(block.len().min(FRAME_BYTES - PRIORITY_BYTES));
@@ -249,9 +253,11 @@ fn framed(frames: &[u8], block: &[u8]) -> Bytes {
 
 /// Parses a header block (RFC 7541, section 6).
 fn fields(block: &[u8]) -> Option<Vec<Field>> {
-    let (mut fields, mut at) = (Vec::with_capacity(16), 0);
+    let mut fields = Vec::with_capacity(16);
+    let mut at = 0;
     while at < block.len() {
-        let (first, start) = (block[at], at);
+        let first = block[at];
+        let start = at;
         let kind = if first & 0x80 != 0 {
             FieldKind::Indexed(integer(block, &mut at, 7)?)
         } else if first & 0xe0 == 0x20 {
@@ -419,9 +425,14 @@ fn decoded_bytes(text: &[u8], huffman: bool) -> Option<usize> {
         return Some(text.len());
     }
     let bit = |at: usize| u32::from(text[at / 8] >> (7 - at % 8) & 1);
-    let (end, mut at, mut count) = (text.len() * 8, 0, 0);
+    let end = text.len() * 8;
+    let mut at = 0;
+    let mut count = 0;
     'codes: while at < end {
-        let (start, mut code, mut first, mut length) = (at, 0, 0, 0);
+        let start = at;
+        let mut code = 0;
+        let mut first = 0;
+        let mut length = 0;
         for (bits, codes) in CODES {
             first <<= bits - length;
             while length < bits {

@@ -22,7 +22,8 @@ pub(crate) async fn serve(listener: TcpListener, options: ListenerOptions) {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let (slots, answered) = (Arc::clone(&slots), Box::pin(answer(stream, options.clone())));
+        let slots = Arc::clone(&slots);
+        let answered = Box::pin(answer(stream, options.clone()));
         tokio::task::spawn_local(async move { slots.run(timeout(FIRST_BYTES_TIMEOUT, answered)).await });
     }
 }

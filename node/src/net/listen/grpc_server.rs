@@ -64,9 +64,11 @@ impl GrpcServer {
     /// Returns when the connection is closed. Once the member stops, the connection accepts no new RPCs, and
     /// closes after the last open one.
     pub async fn serve<T: AsyncRead + AsyncWrite + Unpin + Send + 'static>(&self, io: ClientIo<T>) {
-        let (routes, connection, mut stop) =
-            (self.routes.clone(), io.connection().clone(), self.stop.clone());
-        let (limit, warnings) = (self.streams, Arc::clone(&self.warnings));
+        let routes = self.routes.clone();
+        let connection = io.connection().clone();
+        let mut stop = self.stop.clone();
+        let limit = self.streams;
+        let warnings = Arc::clone(&self.warnings);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
             let serving = routes.clone().serve(request.map(Body::new), Some(connection.clone()));
             // The client holds further calls back itself, so the member can only report the last one.

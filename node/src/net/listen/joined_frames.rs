@@ -100,7 +100,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_full_frames_wait_and_only_for_the_next_flush() {
-        let (mut io, mut all) = (JoinedFrames::new(Vec::new()), Vec::new());
+        let mut io = JoinedFrames::new(Vec::new());
+        let mut all = Vec::new();
         for (byte, bytes) in (0..).zip([&[9][..], &[20_000; 9], &[9, 20_000, 200_000, 20_000, 0]].concat()) {
             all.resize(all.len() + bytes, byte);
             io.write_all(&all[all.len() - bytes..]).await.unwrap();

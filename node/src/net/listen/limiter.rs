@@ -145,7 +145,8 @@ mod tests {
     #[test]
     fn a_new_connection_closes_the_one_must_close() {
         let limiter = ConnectionLimiter::new(2);
-        let (first, second) = (limiter.count(), limiter.count());
+        let first = limiter.count();
+        let second = limiter.count();
         first.activity.touch();
         let third = limiter.count();
         assert_eq!(

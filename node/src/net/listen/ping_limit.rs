@@ -124,7 +124,8 @@ impl PingLimit {
     fn on_sent_head(&mut self) {
         let head = &self.sent.head;
         self.sent.payload_bytes = super::authority::length(head);
-        let (kind, has_ended) = (head[3], head[4] & END_STREAM != 0);
+        let kind = head[3];
+        let has_ended = head[4] & END_STREAM != 0;
         self.has_answered |= matches!(kind, DATA | HEADERS);
         if kind == RST_STREAM || matches!(kind, DATA | HEADERS) && has_ended {
             self.open_streams.remove(&stream(head));

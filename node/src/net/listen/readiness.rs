@@ -48,7 +48,8 @@ mod tests {
     #[tokio::test]
     async fn only_the_console_is_admitted_before_the_member_is_ready() {
         let (ready, receiver) = watch::channel(false);
-        let (readiness, (client, mut io)) = (Readiness(Some(receiver)), tokio::io::duplex(64));
+        let readiness = Readiness(Some(receiver));
+        let (client, mut io) = tokio::io::duplex(64);
         let mut admit = |start: &'static str| readiness.admit(start.into(), &mut io).now_or_never();
         assert!(admit("POST /console/api/cluster").flatten().is_some());
         assert_eq!([admit("POST /v3/kv/range"), admit("PRI * HTTP/2.0")], [None, None]);

@@ -19,7 +19,8 @@ async fn detect(bytes: &[u8], then_close: bool) -> Result<FirstBytes, Rejected> 
         if then_close { None } else { Some(client) }
     });
     let (first, seen) = sniff(&mut server).await?;
-    let (connection, io) = (server_context().connect(Origin::default()), Stream::Left(server));
+    let connection = server_context().connect(Origin::default());
+    let io = Stream::Left(server);
     let mut io = match first {
         FirstBytes::Request(HttpVersion::Http1) => ClientIo::http1(io, seen, connection, Arc::default()),
         FirstBytes::Request(HttpVersion::Http2) => {

@@ -137,7 +137,8 @@ mod tests {
 
     /// Only [`KNOWN`] exists. Its record has this port.
     fn respond(request: &[u8], port: u16) -> Packet<'_> {
-        let (mut response, name) = (Packet::parse(request).unwrap().into_reply(), Name::new(KNOWN).unwrap());
+        let mut response = Packet::parse(request).unwrap().into_reply();
+        let name = Name::new(KNOWN).unwrap();
         if response.questions[0].qname == name {
             let record = SRV { priority: 0, weight: 0, port, target: Name::new("m1.a.test").unwrap() };
             response.answers.push(ResourceRecord::new(name, CLASS::IN, 1, RData::SRV(record)));

@@ -63,7 +63,8 @@ impl KnownAddresses {
     ) -> Result<(), CertificateRejection> {
         // A listener on [::] receives IPv4 addresses as ::ffff:a.b.c.d.
         let address = address.to_canonical();
-        let (mut names, mut has_addresses) = (Vec::new(), false);
+        let mut names = Vec::new();
+        let mut has_addresses = false;
         if let Ok((_, parsed)) = parse_x509_certificate(certificate)
             && let Ok(Some(alternatives)) = parsed.subject_alternative_name()
         {
@@ -152,7 +153,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_ipv4_address_matches_its_ipv6_form() {
-        let (certificate, known) = (certificate(&["10.0.0.7"]), KnownAddresses::default());
+        let certificate = certificate(&["10.0.0.7"]);
+        let known = KnownAddresses::default();
         let check = async |address: &str| {
             let nameless = ready(Err(io::Error::other("no name")));
             known
@@ -181,7 +183,8 @@ mod tests {
 
     #[tokio::test]
     async fn wildcards_are_checked_with_the_peer_urls_and_cached() {
-        let (certificate, known) = (certificate(&["*.a.b"]), KnownAddresses::default());
+        let certificate = certificate(&["*.a.b"]);
+        let known = KnownAddresses::default();
         let urls = ["https://x.elsewhere:1", "https://x.a.b:1"].map(str::to_owned);
         let check = async |urls: &[String], answers: bool| {
             let forward = |name: String| async move {

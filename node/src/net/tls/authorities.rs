@@ -59,7 +59,8 @@ impl Authorities {
 
     /// Trusts nobody.
     pub(super) fn none(provider: &CryptoProvider) -> Self {
-        let (roots, algorithms) = (RootCertStore::empty().into(), provider.signature_verification_algorithms);
+        let roots = RootCertStore::empty().into();
+        let algorithms = provider.signature_verification_algorithms;
         Self { certificates: Vec::new(), roots, revoked: BTreeSet::new(), algorithms }
     }
 
@@ -108,8 +109,8 @@ impl Authorities {
     /// Authorities with name constraints are not accepted here, because only rustls checks these.
     fn has_signed(&self, authority: &CertificateDer<'_>, certificate: &X509Certificate<'_>) -> bool {
         parse_x509_certificate(authority).is_ok_and(|(_, authority)| {
-            let (key, signature) =
-                (&authority.public_key().subject_public_key.data, &certificate.signature_value.data);
+            let key = &authority.public_key().subject_public_key.data;
+            let signature = &certificate.signature_value.data;
             let signed = certificate.tbs_certificate.as_ref();
             authority.subject().as_raw() == certificate.issuer().as_raw()
                 && matches!(authority.name_constraints(), Ok(None))

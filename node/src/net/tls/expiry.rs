@@ -21,7 +21,8 @@ pub(crate) async fn follow(settings: Vec<TlsSettings>, observations: Observation
         return;
     }
     loop {
-        let (settings, now_s) = (settings.clone(), ASN1Time::now().timestamp());
+        let settings = settings.clone();
+        let now_s = ASN1Time::now().timestamp();
         let check = move || settings.iter().filter_map(|side| first_expiring(side, now_s)).min();
         if let Ok(first) = spawn_blocking(check).await {
             observations.set_expiring(first);
@@ -37,7 +38,8 @@ fn first_expiring(settings: &TlsSettings, now_s: i64) -> Option<ExpiringCertific
     let trusted =
         settings.trusted_ca_file.iter().filter_map(|file| Some((file, validities(file).into_iter().max()?)));
     let expiring = own.chain(trusted).filter_map(|(file, (end_s, life_s))| {
-        let (left_s, notice_s) = (end_s - now_s, if life_s < SHORT_LIFE_S { life_s / 5 } else { NOTICE_S });
+        let left_s = end_s - now_s;
+        let notice_s = if life_s < SHORT_LIFE_S { life_s / 5 } else { NOTICE_S };
         (left_s < notice_s).then(|| ExpiringCertificate { left_s, file: file.display().to_string() })
     });
     expiring.min()

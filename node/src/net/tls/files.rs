@@ -64,7 +64,8 @@ impl Files {
         &self,
         pair: &KeyPair,
     ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
-        let (path, bytes) = (pair.key_file.clone(), self.bytes(&pair.key_file));
+        let path = pair.key_file.clone();
+        let bytes = self.bytes(&pair.key_file);
         let key = PrivateKeyDer::from_pem_slice(bytes).map_err(|error| {
             if bytes.windows(ENCRYPTED.len()).any(|part| part == ENCRYPTED) {
                 TlsError::EncryptedKey(path)

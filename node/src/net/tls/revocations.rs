@@ -144,7 +144,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_connections_of_a_revoked_certificate_end() {
-        let (one, other) = (authority("one"), authority("other"));
+        let one = authority("one");
+        let other = authority("other");
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, list(&one, &[1])).unwrap();
         let revocations =
@@ -152,8 +153,9 @@ mod tests {
         let until_revoked =
             |authority, number| revocations.until_revoked(Some(&certificate(authority, number)));
         until_revoked(&one, 1).await;
-        let (seventh, mut eighth, mut of_other) =
-            (until_revoked(&one, 7), Box::pin(until_revoked(&one, 8)), Box::pin(until_revoked(&other, 7)));
+        let seventh = until_revoked(&one, 7);
+        let mut eighth = Box::pin(until_revoked(&one, 8));
+        let mut of_other = Box::pin(until_revoked(&other, 7));
         // An invalid file changes nothing.
         fs::write(&file, "nonsense").unwrap();
         fs::write(&file, list(&one, &[1, 7])).unwrap();

@@ -65,7 +65,8 @@ async fn changed_certificates_apply_to_new_connections() {
     let acceptor = Acceptor::new(&own.settings()).unwrap();
     let (client, server) = duplex(1 << 16);
     let (client, server) = tokio::join!(connect(&own.certificate, client), acceptor.accept(server));
-    let (mut client, mut server) = (client.unwrap(), server.unwrap());
+    let mut client = client.unwrap();
+    let mut server = server.unwrap();
     let before = own.certificate.clone();
     own.renew();
     assert!(!handshake_succeeds(&acceptor, &before).await);
@@ -81,8 +82,9 @@ async fn changed_certificates_apply_to_new_connections() {
 async fn invalid_files_leave_the_previous_certificate_in_use() {
     let mut own = Own::new();
     let acceptor = Acceptor::new(&own.settings()).unwrap();
-    let (first, cert, key) =
-        (own.certificate.clone(), fs::read(own.path("cert")).unwrap(), fs::read(own.path("key")).unwrap());
+    let first = own.certificate.clone();
+    let cert = fs::read(own.path("cert")).unwrap();
+    let key = fs::read(own.path("key")).unwrap();
     own.renew();
     let second = own.certificate.clone();
     let new_cert = fs::read(own.path("cert")).unwrap();

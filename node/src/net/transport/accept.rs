@@ -58,7 +58,8 @@ pub(super) async fn accept(transport: Transport, listener: TcpListener, is_secur
             }
         };
         is_logged = false;
-        let (transport, unidentified) = (transport.clone(), Arc::clone(&unidentified));
+        let transport = transport.clone();
+        let unidentified = Arc::clone(&unidentified);
         tokio::spawn(async move {
             if let Err(end) = serve(&transport, stream, address, is_secure, &unidentified).await {
                 reject(&transport, &address, &end);
@@ -129,7 +130,8 @@ async fn accept_hello(
 }
 
 async fn admit(transport: &Transport, hello: &Hello) -> Result<(), PeerRejection> {
-    let (settings, admitted) = (&transport.0.settings, transport.admit(&hello.from, &hello.peer_urls));
+    let settings = &transport.0.settings;
+    let admitted = transport.admit(&hello.from, &hello.peer_urls);
     if admitted.as_ref().is_err_and(|error| hello.supersedes(settings.member, &(settings.roster)(), error)) {
         (settings.deliver)(PeerEvent::Superseded).await;
     }

@@ -54,7 +54,8 @@ impl Dialler {
     /// Runs forever, once the transport is open.
     pub async fn run(mut self) {
         self.transport.opened().await;
-        let (mut backoff, mut limit) = (BACKOFF_FIRST, self.first_limit());
+        let mut backoff = BACKOFF_FIRST;
+        let mut limit = self.first_limit();
         let mut last_logged = String::new();
         let mut last_connected: Option<Instant> = None;
         for attempt in 0_usize.. {
@@ -64,7 +65,8 @@ impl Dialler {
             let started = Instant::now();
             let ended = match self.connect(attempt, limit).await {
                 Ok(connected) => {
-                    (backoff, limit) = (BACKOFF_FIRST, self.first_limit());
+                    backoff = BACKOFF_FIRST;
+                    limit = self.first_limit();
                     last_logged.clear();
                     let end = self.serve(connected).await;
                     self.transport.0.settings.traffic.send_failed(self.member);
@@ -101,7 +103,8 @@ impl Dialler {
     /// An attempt with a long `limit` may still hang after the network has recovered, so short ones run beside it.
     async fn connect(&self, attempt: usize, limit: Duration) -> Result<Connected, End> {
         let short_attempts = async {
-            let (mut ticks, mut attempt) = (interval(self.first_limit()), attempt);
+            let mut ticks = interval(self.first_limit());
+            let mut attempt = attempt;
             loop {
                 ticks.reset();
                 attempt += 1;
@@ -123,7 +126,8 @@ impl Dialler {
     }
 
     async fn handshake(&self, attempt: usize, limit: Duration) -> Result<Connected, End> {
-        let (transport, mut urls) = (&self.transport, self.addresses.borrow().clone());
+        let transport = &self.transport;
+        let mut urls = self.addresses.borrow().clone();
         // Each attempt begins with another address, because a foreign process may answer at an address that the
         // peer has left.
         let first = attempt % urls.len().max(1);
@@ -132,7 +136,8 @@ impl Dialler {
             let peer_urls = transport.peers().addresses.own_urls();
             Hello { from: transport.identity(), to: self.member, channel: self.channel, peer_urls }.opening()
         };
-        let (mut reader, tls) = (transport.hello_reader(Duration::MAX), &transport.0.settings.tls);
+        let mut reader = transport.hello_reader(Duration::MAX);
+        let tls = &transport.0.settings.tls;
         let (mut stream, reply) =
             send_first(&urls, tls, &mut reader, hello, [limit, transport.stall()]).await?;
         let HelloReply::Accepted(peer) = reply else { return Err(End::Reply(reply)) };
@@ -206,7 +211,8 @@ pub(crate) async fn request_join(
     tls: &PeerTls,
     request: &JoinRequest,
 ) -> Result<JoinReply, String> {
-    let (urls, mut bytes) = (Url::list(urls)?, JOIN.to_vec());
+    let urls = Url::list(urls)?;
+    let mut bytes = JOIN.to_vec();
     codec::encode(PROTOCOL, request, &mut bytes);
     // A sponsor must give up before its applicant does, so that the applicant learns the reason.
     let limit = if matches!(request, JoinRequest::Apply(_)) { 2 * ANSWER_TIMEOUT } else { HELLO_TIMEOUT };
@@ -218,7 +224,8 @@ pub(crate) async fn request_join(
 /// # Errors
 /// The reason why there is no answer.
 pub(crate) async fn ask(transport: &Transport, urls: &[Url], body: Vec<u8>) -> Result<Vec<u8>, String> {
-    let (mut request, peer_urls) = (QUESTION.to_vec(), transport.peers().addresses.own_urls());
+    let mut request = QUESTION.to_vec();
+    let peer_urls = transport.peers().addresses.own_urls();
     codec::encode(PROTOCOL, &Question { peer_urls, body }, &mut request);
     exchange(urls, &transport.0.settings.tls, request, QUESTION_TIMEOUT).await
 }

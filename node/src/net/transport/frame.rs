@@ -68,7 +68,8 @@ impl FrameReader {
 
     /// Called after the hello: from then on, frames may be larger and less frequent.
     pub(super) fn relax(&mut self, limit: usize, silence: Duration) {
-        (self.limit, self.silence) = (limit, silence);
+        self.limit = limit;
+        self.silence = silence;
     }
 
     /// Reads the expected bytes. Returns false, and consumes nothing, if others arrive.

@@ -45,7 +45,8 @@ impl<'a> Link<'a> {
         reader: &FrameReader,
     ) -> Self {
         transport.admission().opened(peer, channel, Clock.now().monotonic);
-        let (heard, ping) = (reader.heard.clone(), watch::Sender::new(None));
+        let heard = reader.heard.clone();
+        let ping = watch::Sender::new(None);
         Self { transport, peer, channel, opened: Instant::now(), heard, ping }
     }
 
@@ -122,7 +123,8 @@ impl<'a> Link<'a> {
     }
 
     async fn receive(&self, mut input: ReadHalf<Stream>, mut reader: FrameReader) -> Result<Infallible, End> {
-        let (settings, member) = (&self.transport.0.settings, self.peer.member);
+        let settings = &self.transport.0.settings;
+        let member = self.peer.member;
         let mut received_bytes: Option<Counter> = None;
         loop {
             let received = reader.read::<Frame>(&mut input).await?;

@@ -60,7 +60,8 @@ impl Peers {
         let settings = &transport.0.settings;
         if let Some(peer) = self.dialled.get_mut(&member).filter(|peer| peer.shown.is_none()) {
             let _counted = settings.traffic.connected(settings.member, member);
-            let (observations, member) = (settings.observations.clone(), HexId(member));
+            let observations = settings.observations.clone();
+            let member = HexId(member);
             observations.add(Event::PeerConnected { member });
             peer.shown = Some(Shown { observations, member, _counted });
         }
@@ -111,7 +112,8 @@ impl Peer {
         let addresses = watch::Sender::new(addresses);
         let routes = [&queues.control, &queues.bulk].map(|queue| Arc::new(Route::new(queue)));
         let tasks = [Channel::Control, Channel::Bulk].map(|channel| {
-            let (transport, route) = (transport.clone(), Arc::clone(&routes[channel as usize]));
+            let transport = transport.clone();
+            let route = Arc::clone(&routes[channel as usize]);
             let dialler = Dialler { transport, member, channel, route, addresses: addresses.subscribe() };
             AbortOnDropHandle::new(tokio::spawn(dialler.run()))
         });

@@ -56,7 +56,8 @@ impl Origin {
         step: &Step,
     ) -> io::Result<(TcpStream, Url)> {
         let connect = move |url: Url| async move {
-            let (addresses, local) = (self.addresses(&url, pause).await?, self.local);
+            let addresses = self.addresses(&url, pause).await?;
+            let local = self.local;
             step.begin("the TCP handshake");
             let stream =
                 first(addresses.into_iter().map(move |address| connect(address, local)), pause).await?;
@@ -82,7 +83,9 @@ impl Origin {
         }
         let lookup = lookups.entry(url.clone()).or_default().clone();
         if lookup.send_if_modified(|(_, is_running)| !std::mem::replace(is_running, true)) {
-            let (lookup, url, local) = (lookup.clone(), url.clone(), self.local);
+            let lookup = lookup.clone();
+            let url = url.clone();
+            let local = self.local;
             spawn_blocking(move || {
                 let found = look_up(&url, local).map_err(|error| error.to_string());
                 lookup.send_modify(|state| {

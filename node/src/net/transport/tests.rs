@@ -126,7 +126,8 @@ fn heartbeat(from: u64, to: u64, round: u64) -> Envelope {
 /// Sends heartbeats until one arrives, because messages queued before the connection is established are
 /// dropped.
 async fn exchange(from: &TestPeer, to: &mut TestPeer) -> Envelope {
-    let (own, other) = (from.transport.0.settings.member.0, to.transport.0.settings.member.0);
+    let own = from.transport.0.settings.member.0;
+    let other = to.transport.0.settings.member.0;
     let mut pause = tokio::time::interval(Duration::from_millis(5));
     loop {
         tokio::select! {
@@ -141,7 +142,8 @@ async fn exchange(from: &TestPeer, to: &mut TestPeer) -> Envelope {
 
 #[tokio::test]
 async fn members_exchange_messages() {
-    let (mut a, mut b) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+    let mut a = peer(1, false, &[]).await;
+    let mut b = peer(2, false, &[]).await;
     a.serve();
     b.serve();
     let both = configuration(&[&a, &b]);
@@ -153,7 +155,8 @@ async fn members_exchange_messages() {
 
 #[tokio::test]
 async fn one_direction_of_connections_is_enough() {
-    let (mut a, mut b) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+    let mut a = peer(1, false, &[]).await;
+    let mut b = peer(2, false, &[]).await;
     b.serve();
     a.transport.configure(&configuration(&[&a, &b]));
     assert_eq!(exchange(&a, &mut b).await, heartbeat(1, 2, 7));
@@ -174,7 +177,8 @@ async fn a_late_step_and_a_wrong_status_are_named() {
             stream.write_all(response.as_bytes()).await.unwrap();
             read_all(stream).await
         };
-        let (tls, request) = (PeerTls::default(), hello::JoinRequest::Identify(Vec::new()));
+        let tls = PeerTls::default();
+        let request = hello::JoinRequest::Identify(Vec::new());
         let error = tokio::join!(request_join(&urls, &tls, &request), respond).0.unwrap_err();
         assert!(error.contains(reason), "{error}");
     }
@@ -205,7 +209,8 @@ async fn a_member_knows_the_clocks_of_connected_members() {
 
 #[tokio::test]
 async fn a_member_connects_only_after_its_incarnation_is_durable() {
-    let (mut starting, mut other) = (peer(1, true, &[]).await, peer(2, false, &[]).await);
+    let mut starting = peer(1, true, &[]).await;
+    let mut other = peer(2, false, &[]).await;
     starting.transport.0.is_open.send_replace(false);
     starting.serve();
     other.serve();
@@ -223,7 +228,8 @@ async fn a_member_connects_only_after_its_incarnation_is_durable() {
 
 #[tokio::test]
 async fn a_closed_connection_is_reported() {
-    let (a, mut b) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+    let a = peer(1, false, &[]).await;
+    let mut b = peer(2, false, &[]).await;
     b.serve();
     a.transport.configure(&configuration(&[&a, &b]));
     exchange(&a, &mut b).await;
@@ -242,7 +248,8 @@ async fn a_closed_connection_is_reported() {
 
 #[tokio::test]
 async fn a_member_that_lost_its_data_is_rejected_when_it_connects() {
-    let (mut wiped, mut healthy) = (peer(1, true, &[]).await, peer(2, false, &[1]).await);
+    let mut wiped = peer(1, true, &[]).await;
+    let mut healthy = peer(2, false, &[1]).await;
     healthy.serve();
     wiped.transport.configure(&configuration(&[&wiped, &healthy]));
     let Some(PeerEvent::Banned(reason)) = wiped.events.recv().await else {
@@ -254,7 +261,8 @@ async fn a_member_that_lost_its_data_is_rejected_when_it_connects() {
 
 #[tokio::test]
 async fn a_member_that_lost_its_data_is_rejected_when_it_accepts() {
-    let (mut wiped, healthy) = (peer(1, true, &[]).await, peer(2, false, &[1]).await);
+    let mut wiped = peer(1, true, &[]).await;
+    let healthy = peer(2, false, &[1]).await;
     wiped.serve();
     healthy.transport.configure(&configuration(&[&wiped, &healthy]));
     loop {
@@ -280,7 +288,8 @@ async fn a_removed_member_is_informed_when_it_connects() {
 #[tokio::test]
 async fn a_connected_peer_is_reached_at_the_urls_in_its_hello() {
     for old_address in [None, Some("http://127.0.0.1:1")] {
-        let (mut new, mut lagging) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+        let mut new = peer(1, false, &[]).await;
+        let mut lagging = peer(2, false, &[]).await;
         new.serve();
         lagging.serve();
         // The log of the second member has an old address of the first, or none.
@@ -294,7 +303,8 @@ async fn a_connected_peer_is_reached_at_the_urls_in_its_hello() {
 
 #[tokio::test]
 async fn a_moved_peer_is_reached_before_the_log_has_its_urls() {
-    let (mut moved, mut other) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+    let mut moved = peer(1, false, &[]).await;
+    let mut other = peer(2, false, &[]).await;
     moved.serve();
     other.serve();
     let mut old = configuration(&[&moved, &other]);
@@ -306,7 +316,8 @@ async fn a_moved_peer_is_reached_before_the_log_has_its_urls() {
 
 #[tokio::test]
 async fn a_peer_with_one_silent_address_is_reached() {
-    let (a, mut b) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+    let a = peer(1, false, &[]).await;
+    let mut b = peer(2, false, &[]).await;
     b.serve();
     // The backlog is full with one connection that is never accepted, so the next connection is not answered.
     let silent = TcpSocket::new_v4().unwrap();
@@ -338,7 +349,8 @@ async fn a_peer_with_a_rejected_certificate_receives_the_reason() {
     let transport = Transport::new(settings);
     transport.open();
     tokio::spawn(transport.serve(b.listener.take().unwrap(), true));
-    let (urls, tls) = ([Url::parse(&format!("https://{}", b.address)).unwrap()], own(Allowed::All));
+    let urls = [Url::parse(&format!("https://{}", b.address)).unwrap()];
+    let tls = own(Allowed::All);
     let expected = "no certificate was presented, allowed are the common names [\"member\"]";
     assert_eq!(request_members(&urls, &tls).await, Ok(ClusterReply::Unknown(expected.into())));
     let (mut stream, _) = tls.connect(&urls, SILENCE, &reach::Step::default()).await.unwrap();
@@ -352,7 +364,8 @@ async fn a_peer_with_a_rejected_certificate_receives_the_reason() {
 
 #[tokio::test]
 async fn a_question_of_the_console_is_answered() {
-    let (a, mut b) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+    let a = peer(1, false, &[]).await;
+    let mut b = peer(2, false, &[]).await;
     b.serve();
     let urls = [Url::parse(&format!("http://{}", b.address)).unwrap()];
     assert_eq!(ask(&a.transport, &urls, b"you".into()).await, Ok(b"about you".into()));
@@ -360,7 +373,8 @@ async fn a_question_of_the_console_is_answered() {
 
 #[tokio::test]
 async fn a_moved_peer_is_reached_at_its_new_address() {
-    let (a, mut b) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+    let a = peer(1, false, &[]).await;
+    let mut b = peer(2, false, &[]).await;
     b.serve();
     let moved = configuration(&[&a, &b]);
     let mut before = moved.clone();
@@ -396,7 +410,8 @@ async fn a_request_for_the_members_is_answered() {
 
 #[tokio::test]
 async fn a_frame_far_above_the_default_request_limit_arrives() {
-    let (a, mut b) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+    let a = peer(1, false, &[]).await;
+    let mut b = peer(2, false, &[]).await;
     b.serve();
     a.transport.configure(&configuration(&[&a, &b]));
     exchange(&a, &mut b).await;
@@ -454,7 +469,8 @@ async fn a_peer_that_stops_reading_is_reconnected() {
     tokio::spawn(async move {
         loop {
             // On a busy machine, the peer may give up a handshake. That must end only this task.
-            let ((stream, _), sender) = (listener.accept().await.unwrap(), sender.clone());
+            let (stream, _) = listener.accept().await.unwrap();
+            let sender = sender.clone();
             tokio::spawn(async move { drop(sender.send(accept_as_member_2(stream).await)) });
         }
     });
@@ -540,7 +556,8 @@ fn hello(cluster: u64, to: u64) -> Vec<u8> {
 
 #[tokio::test]
 async fn connections_of_other_protocols_are_closed() {
-    let (a, mut b) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+    let a = peer(1, false, &[]).await;
+    let mut b = peer(2, false, &[]).await;
     b.serve();
     for bytes in [
         &b"GET /version HTTP/1.1\r\n\r\n"[..],

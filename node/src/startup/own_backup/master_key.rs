@@ -21,10 +21,12 @@ impl Supervisor {
         else {
             return;
         };
-        let (mut confirmed, mut logged) = (None, String::new());
+        let mut confirmed = None;
+        let mut logged = String::new();
         loop {
             sleep(INTERVAL).await;
-            let (file, own) = (file.clone(), self.config.data_dir.join("member/key"));
+            let file = file.clone();
+            let own = self.config.data_dir.join("member/key");
             let read = move || {
                 let is_ready = |masters: &Masters| {
                     !SHARED_WITH_BACKUP.load(Ordering::Relaxed) || Wrapped::has_first(&own, masters)

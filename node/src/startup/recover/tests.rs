@@ -268,7 +268,8 @@ fn release(directory: &DataDir, requested_by: MemberId) -> LogIndex {
 #[test]
 fn a_member_without_state_waits_for_a_snapshot() {
     let must_not_ask = |_| panic!("a member with entries must not ask the cluster for its id");
-    let (own, other) = (founding("one").member, MemberId(8));
+    let own = founding("one").member;
+    let other = MemberId(8);
     for (requested_by, flags) in [(own, flags("one")), (own, joining(&must_not_ask)), (other, alone("one"))] {
         let home = tempfile::tempdir().unwrap();
         let behind = release(&open(home.path()), requested_by);
@@ -317,8 +318,8 @@ fn a_missing_snapshot_is_requested_again() {
 fn interrupted_deletions_are_finished() {
     let home = tempfile::tempdir().unwrap();
     found(home.path(), &[]);
-    let (void, damaged) =
-        (home.path().join("member/state-1.void"), home.path().join("member/state.damaged-1"));
+    let void = home.path().join("member/state-1.void");
+    let damaged = home.path().join("member/state.damaged-1");
     for path in [&void, &damaged] {
         fs::create_dir_all(path.join("keyspaces/1")).unwrap();
     }
@@ -448,7 +449,8 @@ impl SingleMember {
 const SMALL: WalSettings = WalSettings { segment_bytes: 32 << 10, spare_segments: 0 };
 
 fn put(key: usize) -> Command {
-    let (key, value) = (format!("key {key:06}").into_bytes().into(), vec![7; 1_000].into());
+    let key = format!("key {key:06}").into_bytes().into();
+    let value = vec![7; 1_000].into();
     let lease = quorate_core::types::LeaseId(0);
     Command::Put(quorate_core::command::Put {
         key,

@@ -51,7 +51,8 @@ fn limits(budget_bytes: u64) -> Vec<(&'static str, String)> {
     let server = server_context(&config, Registry::default(), None, Observations::default(), 0);
     let raft = consensus(&config, &identity, Incarnation(1), [0; 32]);
     let halves = halves(&config);
-    let (hub, machine) = (hub_limits(&config, 1), machine_limits(config.memory));
+    let hub = hub_limits(&config, 1);
+    let machine = machine_limits(config.memory);
     let fields = fields! {
         AgreementLimits in halves.agreement => scrub_pause scrub_versions;
         HubLimits in hub => catch_up_revisions fragment_bytes hub_bytes hub_watches large_bytes slice_bytes slice_events
@@ -136,7 +137,8 @@ fn with_shares(page: &str) -> String {
     let budget = MemoryBudget::default();
     let mut text = format!("{before}{HEAD} of {} | for |\n|---|---|---|---|\n", size(budget.bytes));
     for (path, share) in SHARES {
-        let (name, bytes) = (path.rsplit("::").next().expect("a name"), size(budget.of(**share) as u64));
+        let name = path.rsplit("::").next().expect("a name");
+        let bytes = size(budget.of(**share) as u64);
         text += &format!("| `{name}` | {} | {bytes} | {} |\n", share.parts, share.what);
     }
     text + "\n" + table.split_once("\n\n").expect("the end of the table").1

@@ -15,7 +15,8 @@ use tokio::{
 async fn send(flags: &[&str], request: &str) -> String {
     let directory = tempfile::tempdir().unwrap();
     let config = Config::read(flags.iter().map(OsString::from), []).unwrap();
-    let (log, mut metrics) = (WalMetrics::default(), Registry::default());
+    let log = WalMetrics::default();
+    let mut metrics = Registry::default();
     log.kept_bytes.set(7);
     log.register(&mut metrics);
     let (_stop, stop) = watch::channel(false);

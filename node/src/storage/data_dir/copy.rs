@@ -11,7 +11,8 @@ pub(super) fn link_files(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (path, target) = (entry.path(), to.join(entry.file_name()));
+        let path = entry.path();
+        let target = to.join(entry.file_name());
         if path.is_dir() {
             link_files(&path, &target)?;
         } else if from.ends_with("tables") {
@@ -25,7 +26,8 @@ pub(super) fn link_files(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Copies a file without allocating space for its zeros. A journal has its full size from the beginning.
 fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
-    let (source, target) = (fs::File::open(from)?, fs::File::create(to)?);
+    let source = fs::File::open(from)?;
+    let target = fs::File::create(to)?;
     let length = source.metadata()?.len();
     target.set_len(length)?;
     let mut buffer = vec![0; COPIED_BYTES];

@@ -229,13 +229,15 @@ impl Keeper {
             }
             None if holds_data => return Err(StorageError::NoDataKey(path.into())),
             None => {
-                let (master, key) = (masters[0].clone(), random());
+                let master = masters[0].clone();
+                let key = random();
                 let wrapped = Wrapped::new(&master, &key);
                 wrapped.write(path).map_err(failed("write", path))?;
                 (master, key, wrapped)
             }
         };
-        let (path, master_file) = (path.to_owned(), master_file.to_owned());
+        let path = path.to_owned();
+        let master_file = master_file.to_owned();
         let mut keeper = Self { path, master_file, key, master, wrapped, trouble: None };
         keeper.follow(|_| Ok(masters));
         Ok(Some(keeper))

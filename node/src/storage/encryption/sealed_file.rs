@@ -42,7 +42,8 @@ pub fn read(
     if offset.saturating_add(bytes as u64) > plain_bytes(file_bytes) {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    let (first, skipped) = (offset / BLOCK_BYTES as u64, (offset % BLOCK_BYTES as u64) as usize);
+    let first = offset / BLOCK_BYTES as u64;
+    let skipped = (offset % BLOCK_BYTES as u64) as usize;
     let start = first * SEALED_BYTES as u64;
     let left = usize::try_from(file_bytes - start).unwrap_or(usize::MAX);
     let mut sealed = vec![0; left.min((skipped + bytes).div_ceil(BLOCK_BYTES) * SEALED_BYTES)];

@@ -157,7 +157,8 @@ fn encryption_cannot_be_turned_on_or_off_for_existing_data() {
 
 #[test]
 fn errors_about_master_keys_contain_no_key() {
-    let (long, huge) = (format!("{} BwcH", "n".repeat(257)), "#".repeat(70_000));
+    let long = format!("{} BwcH", "n".repeat(257));
+    let huge = "#".repeat(70_000);
     for (lines, wrong) in [
         (&[""][..], "the file has no master key"),
         (&["# one", "name"], "line 2 must be a name and 32 bytes in base64"),

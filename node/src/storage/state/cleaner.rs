@@ -61,7 +61,8 @@ pub(super) fn clean_files(
     (cleaning, urgency): (Cleaning, Urgency),
     stop: &Stop,
 ) -> Result<bool, StateError> {
-    let (first_number, mut is_complete) = (Files::list(keyspaces).next_number(), true);
+    let first_number = Files::list(keyspaces).next_number();
+    let mut is_complete = true;
     let Files { parts, replaced, mut index_log } = files;
     let delete = |file: PartFile| Inside(file.keyspace(keyspaces)).delete(&file.file);
     replaced.into_iter().try_for_each(delete)?;
@@ -78,12 +79,14 @@ pub(super) fn clean_files(
     }
     // A file stays on disk while it is in this list.
     let mut parts: Vec<Option<PartFile>> = parts.into_iter().map(Some).collect();
-    let (mut kept_by_readers, mut patience) = (Vec::<PathBuf>::new(), READERS_WAIT_MAX);
+    let mut kept_by_readers = Vec::<PathBuf>::new();
+    let mut patience = READERS_WAIT_MAX;
     let folder = Inside(&keyspaces.parts).path();
     let free_bytes = || free_bytes(folder).map_err(failed("measure the free space of", folder));
     let stored_bytes = || keyspaces.revisions.disk_space() + keyspaces.parts.disk_space();
     let last_write = || Inside(&keyspaces.revisions).written_seqno();
-    let (initial_bytes, mut freed_bytes) = (stored_bytes(), 0);
+    let initial_bytes = stored_bytes();
+    let mut freed_bytes = 0;
     for (number, rewrite) in (first_number..).zip(rewrites) {
         let files: Vec<PartFile> = parts[rewrite.parts.clone()].iter_mut().filter_map(Option::take).collect();
         let needs_copy = !rewrite.kept.is_empty();
@@ -95,7 +98,8 @@ pub(super) fn clean_files(
             patience = patience.saturating_sub(PAUSE);
             kept_by_readers.retain(|path| path.exists());
         }
-        let (begun, write_before) = (Instant::now(), last_write());
+        let begun = Instant::now();
+        let write_before = last_write();
         if needs_copy {
             if free_bytes()? < rewrite.kept_bytes + RESERVED_BYTES {
                 is_complete = false;
@@ -155,7 +159,8 @@ pub(super) fn write_part(
 ) -> Result<(), StateError> {
     let folder = Inside(&keyspaces.parts).path().join("tables");
     let before = list(&folder).map_err(failed("list", &folder))?;
-    let (mut new, mut fillers) = (keyspaces.parts.start_ingestion()?, Fillers::default());
+    let mut new = keyspaces.parts.start_ingestion()?;
+    let mut fillers = Fillers::default();
     let written = write_rows(&mut |key, row| {
         let key = stored_key(Some(number), key);
         let mut rows = fillers.before(&key, row.len()).into_iter().chain([(key, row)]);

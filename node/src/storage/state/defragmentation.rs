@@ -46,7 +46,8 @@ impl StateStore {
     /// deletes that change nothing until the newest journal is full.
     pub(super) fn empty_journal(&mut self) -> Result<(), StateError> {
         self.sync()?;
-        let (database, keyspaces) = (&self.database, &self.keyspaces);
+        let database = &self.database;
+        let keyspaces = &self.keyspaces;
         for keyspace in [&keyspaces.revisions, &keyspaces.index_log, &keyspaces.meta] {
             Inside(keyspace).flush(database)?;
         }

@@ -277,9 +277,11 @@ mod tests {
     fn a_deleted_file_stays_readable_until_its_last_reader_ends() {
         let open = appended();
         open.add_file(&["a"]);
-        let (first, list) = (open.inside().files().remove(0), open.inside().list_number());
+        let first = open.inside().files().remove(0);
+        let list = open.inside().list_number();
         open.add_file(&["b"]);
-        let (pinned, path) = (open.pin(), first.path().to_owned());
+        let pinned = open.pin();
+        let path = first.path().to_owned();
         open.inside().delete(&first).unwrap();
         drop(first);
         open.inside().forget_earlier_lists().unwrap();
@@ -305,7 +307,8 @@ mod tests {
     #[test]
     fn a_flush_moves_the_newest_batch_from_memory_to_a_file() {
         let open = appended();
-        let (inside, seqno) = (open.inside(), Some(next_seqno(&open.database)));
+        let inside = open.inside();
+        let seqno = Some(next_seqno(&open.database));
         open.keyspace.insert("a", [0; 1_000]).unwrap();
         assert_eq!((inside.written_seqno(), inside.stored_seqno()), (seqno, None));
         assert!(inside.memtable_bytes() >= 1_000);

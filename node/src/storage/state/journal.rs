@@ -100,7 +100,8 @@ pub(super) fn inspect(store: &Path, mark: &Mark) -> io::Result<JournalCheck> {
             batches.at = batches.position()?;
             fits_mark |= batches.at == mark.offset;
         }
-        let (at, length) = (batches.at, batches.length);
+        let at = batches.at;
+        let length = batches.length;
         if !fits_mark {
             let what = format!(
                 "{} is damaged at byte {}, although the file was synced up to byte {}",
@@ -188,7 +189,9 @@ fn list(store: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 }
 
 fn only_zeros(path: &Path, mut from: u64) -> io::Result<bool> {
-    let (file, mut buffer, zeros) = (File::open(path)?, vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES]);
+    let file = File::open(path)?;
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let zeros = vec![0; BUFFER_BYTES];
     loop {
         // Most of a new journal is a hole, which need not be read.
         from = match lseek(&file, i64::try_from(from).map_err(io::Error::other)?, Whence::SeekData) {

@@ -61,7 +61,9 @@ impl StateStore {
     ) -> Result<Vec<(RevisionId, Bytes)>, StateError> {
         let path = file.file.path();
         let content = Bytes::from(fs::read(path).map_err(failed("read", path))?);
-        let (mut rows, mut searched, mut failed_searches) = (Vec::new(), 0, 0);
+        let mut rows = Vec::new();
+        let mut searched = 0;
+        let mut failed_searches = 0;
         for &(id, length) in needed {
             let key = revision_key(id);
             let is_intact = |stored: &Bytes| {
@@ -71,7 +73,8 @@ impl StateStore {
             let read = file.file.get(&stored_key(file.number, &key)).and_then(Result::ok);
             let found = read.map(|(_, row)| Bytes::from(row)).filter(is_intact).or_else(|| {
                 // fjall refuses a whole block. But blocks are not compressed, and a value follows its length.
-                let (length, mut head) = (length + self.keyspaces.sealing_bytes(), Vec::new());
+                let length = length + self.keyspaces.sealing_bytes();
+                let mut head = Vec::new();
                 put_varint(length as u64, &mut head);
                 let (start, row) = (searched + head.len()..=content.len().checked_sub(length)?)
                     .take_while(|_| failed_searches < FAILED_SEARCHES_MAX)

@@ -33,7 +33,8 @@ pub(super) struct PartFile {
 
 impl PartFile {
     fn of(file: File) -> Self {
-        let ([first, last], (rows, bytes)) = (file.first_and_last_key(), file.rows_and_bytes());
+        let [first, last] = file.first_and_last_key();
+        let (rows, bytes) = file.rows_and_bytes();
         let first = if filler::is_filler(first) { filler::row_after(first) } else { first.to_vec() };
         let id = |key: &[u8]| parse_revision_key(row_key(key)).unwrap_or_default();
         let number = first.first_chunk().filter(|_| first.len() > KEY_BYTES).copied().map(u64::from_be_bytes);
@@ -72,7 +73,8 @@ impl Files {
         let lists = [&keyspaces.revisions, &keyspaces.parts].map(|keyspace| Inside(keyspace).files());
         let mut files: Vec<PartFile> = lists.into_iter().flatten().map(PartFile::of).collect();
         files.sort_by_key(|file| Reverse(file.number));
-        let (mut parts, mut replaced) = (BTreeMap::<RevisionId, PartFile>::new(), Vec::new());
+        let mut parts = BTreeMap::<RevisionId, PartFile>::new();
+        let mut replaced = Vec::new();
         for file in files {
             match parts.range(..=file.part.last).next_back() {
                 Some((_, newer)) if newer.part.last >= file.part.first => replaced.push(file),

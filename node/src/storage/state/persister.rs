@@ -61,7 +61,8 @@ impl Persister {
         let receiver = Receiver::new(directories, store.memory);
         let (jobs, queue) = mpsc::channel();
         let metrics = StoreMetrics::default();
-        let (observed, current) = (metrics.clone(), Arc::clone(&path));
+        let observed = metrics.clone();
+        let current = Arc::clone(&path);
         let thread = thread::Builder::new()
             .name("persister".into())
             .spawn(move || run(store, receiver, &queue, (&observed, &current), report))

@@ -64,7 +64,8 @@ fn report(path: &Path, error: &str) -> String {
 impl FjallReader {
     /// No batch may be written meanwhile.
     pub(super) fn new(store: &StateStore) -> Self {
-        let (keyspaces, seqno) = (Arc::clone(&store.keyspaces), engine::next_seqno(&store.database));
+        let keyspaces = Arc::clone(&store.keyspaces);
+        let seqno = engine::next_seqno(&store.database);
         let pinned = [Table::Meta, Table::Revisions, Table::IndexLog]
             .map(|table| Pinned::of(keyspaces.of(table), seqno));
         // The files are listed second, so each row after the last file is in a pinned memtable.
@@ -174,7 +175,8 @@ pub(super) fn read_each<I: Sync, T: Send, E: Send>(
     mut items: &[I],
     read: impl Fn(&I) -> Result<T, E> + Sync,
 ) -> Result<Vec<T>, E> {
-    let (mut results, begun) = (Vec::with_capacity(items.len()), Instant::now());
+    let mut results = Vec::with_capacity(items.len());
+    let begun = Instant::now();
     while items.len() < 2 * READS_PER_THREAD_MIN
         || begun.elapsed().as_micros()
             <= CACHED_READ.as_micros() * results.len().max(READS_PER_THREAD_MIN) as u128

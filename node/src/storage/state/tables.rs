@@ -82,7 +82,8 @@ pub(super) fn check_at_start(
     store: &Path,
     checked_bytes: u64,
 ) -> Result<(Vec<Unchecked>, Vec<PathBuf>), StateError> {
-    let (mut unchecked, mut damaged) = (Vec::new(), Vec::new());
+    let mut unchecked = Vec::new();
+    let mut damaged = Vec::new();
     for (keyspace, current) in keyspaces(store).map_err(failed("read the keyspaces of", store))? {
         let tables = tables_of(&keyspace, &current, &|_| {})
             .map_err(failed("read the list of tables in", &keyspace))?
@@ -145,7 +146,8 @@ fn keyspaces(store: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
 
 /// The list that the file `current` names, with its checksum.
 fn current_list(keyspace: &Path, mut current: &[u8]) -> Option<(PathBuf, u128)> {
-    let (list, checksum) = (number::<8>(&mut current)?, number::<16>(&mut current)?);
+    let list = number::<8>(&mut current)?;
+    let checksum = number::<16>(&mut current)?;
     (current == [0]).then(|| (keyspace.join(format!("v{list}")), checksum))
 }
 
@@ -173,7 +175,8 @@ fn damage_of(path: &Path, checksum: u128, progress: &dyn Fn(usize)) -> io::Resul
         Err(error) if is_absent(&error) => return Ok(Some(Damage::Missing(path.into()))),
         opened => opened?,
     };
-    let (mut hash, mut buffer) = (Xxh3::new(), vec![0; BUFFER_BYTES]);
+    let mut hash = Xxh3::new();
+    let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         match file.read(&mut buffer)? {
             0 => return Ok((hash.digest128() != checksum).then(|| Damage::Changed(path.into()))),
@@ -195,8 +198,9 @@ fn parse_list(keyspace: &Path, content: &[u8]) -> Option<Vec<Unchecked>> {
     for _level in 0..number::<1>(&mut fields)? {
         for _run in 0..number::<1>(&mut fields)? {
             for _table in 0..number::<4>(&mut fields)? {
-                let (table, kind, checksum) =
-                    (number::<8>(&mut fields)?, number::<1>(&mut fields)?, number::<16>(&mut fields)?);
+                let table = number::<8>(&mut fields)?;
+                let kind = number::<1>(&mut fields)?;
+                let checksum = number::<16>(&mut fields)?;
                 let _sequence_number = number::<8>(&mut fields)?;
                 if kind != 0 {
                     return None;
@@ -270,7 +274,8 @@ mod tests {
     fn an_intact_list_of_unknown_format_is_refused_and_not_repaired() {
         let (root, keyspace) = create();
         let mut current = fs::read(keyspace.join("current")).unwrap();
-        let ((list, _), content) = (current_list(&keyspace, &current).unwrap(), b"a later format");
+        let (list, _) = current_list(&keyspace, &current).unwrap();
+        let content = b"a later format";
         current[8..24].copy_from_slice(&xxhash_rust::xxh3::xxh3_128(content).to_le_bytes());
         fs::write(&list, content).unwrap();
         fs::write(keyspace.join("current"), current).unwrap();

@@ -386,8 +386,8 @@ fn a_missing_newest_journal_is_an_error() {
 fn a_long_scan_of_the_index_log_visits_each_row_once_and_can_stop_anywhere() {
     let directory = tempfile::tempdir().unwrap();
     let mut host = Host::open(directory.path());
-    let (numbers, row) =
-        ((0u64..80).map(|number| number.to_be_bytes().to_vec()).collect::<Vec<_>>(), vec![7; 256 << 10]);
+    let numbers = (0u64..80).map(|number| number.to_be_bytes().to_vec()).collect::<Vec<_>>();
+    let row = vec![7; 256 << 10];
     let readers = numbers.iter().map(|key| host.commit(&[(Table::IndexLog, key, Some(&row))]));
     let reader = readers.reduce(|_, newer| newer).unwrap();
     assert_eq!(keys(&reader, Table::IndexLog, &numbers[1], &numbers[79]), numbers[1..79]);

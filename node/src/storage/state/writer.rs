@@ -43,10 +43,8 @@ impl StateWriter {
                 last_keys[table as usize] = Bytes::copy_from_slice(&row.key()?);
             }
         }
-        let (written, reported_lists) = (
-            BatchNumber::default(),
-            (store.keyspaces.list_numbers(), Inside(&store.keyspaces.meta).list_number()),
-        );
+        let written = BatchNumber::default();
+        let reported_lists = (store.keyspaces.list_numbers(), Inside(&store.keyspaces.meta).list_number());
         Ok(Self {
             checker: None,
             cleaner: None,
@@ -62,8 +60,10 @@ impl StateWriter {
     /// Writes rows atomically, without a sync.
     pub fn write(&mut self, number: BatchNumber, rows: WriteBatch) -> Result<BatchNumber, StateError> {
         let keyspaces = &self.store.keyspaces;
-        let (mut batch, mut meta) = (self.store.database.batch(), Vec::new());
-        let (mut written, mut large_rows) = ([None; 3], 0);
+        let mut batch = self.store.database.batch();
+        let mut meta = Vec::new();
+        let mut written = [None; 3];
+        let mut large_rows = 0;
         for row in rows.rows {
             let (RowOp::Put { table, .. } | RowOp::Delete { table, .. }) = row;
             written[table as usize] = Some(keyspaces.of(table));
@@ -101,7 +101,8 @@ impl StateWriter {
         }
         batch.commit()?;
         self.written = number;
-        let (database, revisions) = (&self.store.database, Inside(&keyspaces.revisions));
+        let database = &self.store.database;
+        let revisions = Inside(&keyspaces.revisions);
         revisions.move_files_down()?;
         // fjall flushes a full memtable only after a write to it. After a restart, another one may be full.
         engine::wait_while(database, || written.into_iter().flatten().any(awaits_flush))?;

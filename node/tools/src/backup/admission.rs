@@ -62,7 +62,8 @@ struct Found {
 
 impl Found {
     fn read(store: &Store, identity: &Identity) -> Result<Self> {
-        let (histories, lineage) = (store.histories()?, identity.id());
+        let histories = store.histories()?;
+        let lineage = identity.id();
         let fresh =
             Folder { began: histories.iter().map(|history| history.written().0).max().unwrap_or(0), lineage };
         let own = histories.iter().rfind(|history| history.folder.lineage == lineage).cloned();
@@ -74,7 +75,8 @@ impl Found {
         let newest = newest_name.map(|name| damage_of(store.read(own.folder, name))).transpose()?;
         let origins = histories.iter().map(|history| store.origin(history)).collect::<Result<Vec<_>>>()?;
         let last = histories.last().map_or(fresh, |history| history.folder);
-        let (origin, tip) = (store.origin(&own)?, newest.and_then(Result::ok).map(|body| body.tip));
+        let origin = store.origin(&own)?;
+        let tip = newest.and_then(Result::ok).map(|body| body.tip);
         let readable = if tip.is_some() { tip } else { store.tip(&own)? };
         // A recovery keeps the count of its parent. A restore may have chosen an earlier moment.
         let mut recoveries = identity.lineage.recoveries();
@@ -103,7 +105,8 @@ impl Found {
 impl Backup<'_> {
     pub(super) async fn admit(&self, member: &Channel) -> Result<(Session<'_>, Watch)> {
         let (identity, _) = self.ask(member, ANSWER_LIMIT, cluster::identify).await?;
-        let (id, wanted) = (identity.cluster, self.options.cluster_id.unwrap_or(identity.cluster));
+        let id = identity.cluster;
+        let wanted = self.options.cluster_id.unwrap_or(identity.cluster);
         ensure!(
             id == wanted,
             "cluster ID mismatch: the member belongs to cluster {id}, but --cluster-id is {wanted}"
@@ -116,7 +119,8 @@ impl Backup<'_> {
         };
         let revision = newest().await?;
         if !Box::pin(self.may_continue(member, &identity, revision, &found)).await? {
-            (found.own, found.tip) = (History::new(found.fresh, Vec::new()), None);
+            found.own = History::new(found.fresh, Vec::new());
+            found.tip = None;
         }
         let Found { own, origin: Origin { mut owners, key: old_key, .. }, tip, .. } = found;
         let has_history = async |member| cluster::has_history(member, own.last()).await;
@@ -208,25 +212,28 @@ impl Backup<'_> {
         revision: Revision,
         found: &Found,
     ) -> Result<bool> {
-        let (options, own) = (self.options, &found.own);
+        let options = self.options;
+        let own = &found.own;
         if options.accept.as_ref() == Some(&found.code)
             || options.cluster_id.is_some() && !found.has_cluster_id
         {
             return Ok(false);
         }
-        let (mut has_last_change, mut mark) =
-            (self.has_last_change(member, revision, found).await?, Name::Disputed(own.written()));
+        let mut has_last_change = self.has_last_change(member, revision, found).await?;
+        let mut mark = Name::Disputed(own.written());
         if has_last_change != Some(false) {
             let least = found.unversioned_changes;
             if least > 0 && self.ask(member, ANSWER_LIMIT, cluster::unversioned_changes).await? < least {
-                (has_last_change, mark) = (Some(false), LASTING_DISPUTE);
+                has_last_change = Some(false);
+                mark = LASTING_DISPUTE;
             } else if own.names().any(|name| name == LASTING_DISPUTE) {
                 has_last_change = None;
             }
         }
         let writer =
             backup::Writer { lineage: &identity.lineage, owner: options.owner, revision, has_last_change };
-        let (mut decision, mut continues) = (backup::admit(&found.branches, &writer), true);
+        let mut decision = backup::admit(&found.branches, &writer);
+        let mut continues = true;
         if let Some(problem) = found.key_problem.as_ref().filter(|_| decision.is_ok()) {
             // Unreadable data cannot be compared, so the retention must not delete it.
             report(format_args!("{problem}; continuing in a new folder"));
@@ -292,7 +299,8 @@ impl Backup<'_> {
         history: History,
         is_etcd: bool,
     ) -> Result<Option<bool>> {
-        let (last, mut keys) = (history.last(), Vec::new());
+        let last = history.last();
+        let mut keys = Vec::new();
         for (target, max_mod_revision) in [(SortTarget::Create, 0), (SortTarget::Mod, last.0)] {
             let request = RangeRequest {
                 max_create_revision: last.0,
@@ -312,7 +320,8 @@ impl Backup<'_> {
         };
         let compared = self.with_store(move |store| {
             store.check_snapshot(history.folder, snapshot)?;
-            let (mut agrees, mut lasting) = (vec![false; keys.len()], BTreeSet::<u64>::new());
+            let mut agrees = vec![false; keys.len()];
+            let mut lasting = BTreeSet::<u64>::new();
             // The last row of a key decides. A deletion has no create revision.
             let mut compare = |row: &[u8]| {
                 let saved = KeyValueRef::decode(row).unwrap_or_default();

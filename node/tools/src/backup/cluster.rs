@@ -147,7 +147,8 @@ pub async fn unversioned(
     let request = ContentRequest { known_index: known.v2_index, only_lineage: false, with_users };
     let mut pieces =
         BackupClient::new(member).max_decoding_message_size(usize::MAX).content(request).await?.into_inner();
-    let (head, mut v2_rows) = (pieces.message().await?.unwrap_or_default(), BTreeMap::new());
+    let head = pieces.message().await?.unwrap_or_default();
+    let mut v2_rows = BTreeMap::new();
     found.changes = head.changes;
     found.leases.clear();
     while let Some(piece) = pieces.message().await? {
@@ -158,7 +159,8 @@ pub async fn unversioned(
         found.users = head.users_and_alarms;
     }
     if head.index != known.v2_index {
-        (found.v2_index, found.v2_rows) = (head.index, v2_rows.into());
+        found.v2_index = head.index;
+        found.v2_rows = v2_rows.into();
     }
     Ok(found)
 }

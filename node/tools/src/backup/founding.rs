@@ -71,7 +71,8 @@ pub fn restore_founder(request: &Request<'_>) -> Result<(Revision, Vec<String>)>
     // Alarms are about the old members. The new ones raise them again if they must.
     source.state.alarms.clear();
     // The members stay without names until they run, so that a late one differs from one that lost its disk.
-    let (forks, mark_compacted) = (source.forks(), bump_revision > 0);
+    let forks = source.forks();
+    let mark_compacted = bump_revision > 0;
     let destination =
         Destination { forks, bump_revision, mark_compacted, ..new_member::destination(founding) };
     let log = LogToContinue::empty(Founding { cluster, ..founding.clone() }.identity());
@@ -95,7 +96,8 @@ fn list(request: &Request<'_>, location: &Path) -> Result<(Arc<Store>, Vec<Histo
 }
 
 fn open_backup(request: &Request<'_>) -> Result<(Source, Vec<Branch>)> {
-    let (at, owner) = (request.settings.restore_at.as_deref(), Some(request.founding.cluster));
+    let at = request.settings.restore_at.as_deref();
+    let owner = Some(request.founding.cluster);
     ensure!(
         !at.is_some_and(|at| at.ends_with("ago")),
         "--restore-at must be equal for all members: give a fixed time"

@@ -130,7 +130,8 @@ impl History {
     /// Describes the changes and samples that were saved, but are not listed.
     pub fn holes(&self) -> Vec<String> {
         let Some(first) = self.snapshots.first() else { return vec!["all snapshots are missing".into()] };
-        let (mut holes, mut reached) = (Vec::new(), first.base.revision);
+        let mut holes = Vec::new();
+        let mut reached = first.base.revision;
         for next in &self.changes {
             // After a compaction, a run begins with a snapshot and without the earlier changes.
             let begins_run =

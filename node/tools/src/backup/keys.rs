@@ -69,7 +69,8 @@ impl Store {
         if let Some(secret) = self.keys().open.get(&id) {
             return Ok(*secret);
         }
-        let (masters, objects) = (self.masters()?, self.keys().listed.get(&id).cloned());
+        let masters = self.masters()?;
+        let objects = self.keys().listed.get(&id).cloned();
         let mut problem = format!("all objects key-{id}-* in {} are missing or damaged", self.location);
         for (folder, name) in objects.unwrap_or_default() {
             let Ok(wrapped) = damage_of(self.wrapped(folder, name))? else { continue };
@@ -77,7 +78,8 @@ impl Store {
                 self.keys().open.insert(id, secret);
                 return Ok(secret);
             }
-            let (path, master) = (self.show(folder).into(), wrapped.master);
+            let path = self.show(folder).into();
+            let master = wrapped.master;
             problem = match self.key_file.clone() {
                 Some(file) => StorageError::NoMasterKey { file, path, master }.to_string(),
                 None => bail!(StorageError::Encrypted { path, master }),
@@ -116,7 +118,8 @@ impl Store {
     /// Encrypts all known data keys with the first master key, and then deletes the older objects of the writer.
     pub(super) fn store_keys(&self, writer: &Writer) -> Result<()> {
         let Some((masters, own)) = self.masters()?.zip(writer.origin.key) else { return Ok(()) };
-        let (mut listed, (_, master)) = (self.keys().listed.clone(), masters.first());
+        let mut listed = self.keys().listed.clone();
+        let (_, master) = masters.first();
         listed.entry(own).or_default();
         for (id, objects) in listed {
             let Ok(secret) = damage_of(self.secret(id))? else { continue };

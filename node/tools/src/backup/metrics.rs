@@ -47,7 +47,8 @@ impl Progress {
         self.current = self.current.or(saved);
         self.snapshot = history.snapshots.last().map(|snapshot| snapshot.base.time);
         self.verified = history.snapshots.iter().filter_map(|snapshot| history.verified(snapshot)).max();
-        (self.is_admitted, self.is_refused) = (true, false);
+        self.is_admitted = true;
+        self.is_refused = false;
     }
 
     /// Returns whether the error is new.

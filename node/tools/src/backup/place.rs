@@ -65,8 +65,8 @@ impl Place {
             .build()
             .map_err(|error| anyhow!("cannot use {url}: {error}; check the variables AWS_*"))?;
         let store = Arc::new(PrefixStore::new(store, Key::parse(prefix).with_context(invalid)?));
-        let (own, (_stop, stopped)) =
-            (Builder::new_current_thread().enable_all().build()?, oneshot::channel());
+        let own = Builder::new_current_thread().enable_all().build()?;
+        let (_stop, stopped) = oneshot::channel();
         let runtime = own.handle().clone();
         thread::Builder::new().name("bucket".into()).spawn(move || own.block_on(stopped))?;
         Ok(Self::Bucket(Bucket { url: url.trim_end_matches('/').to_owned(), store, runtime, _stop }))
@@ -204,8 +204,8 @@ impl Bucket {
         name: &str,
         request: impl FnOnce(Arc<dyn ObjectStore>, Key) -> F,
     ) -> Result<T> {
-        let (request, (done, result)) =
-            (request(Arc::clone(&self.store), Key::from(name)), mpsc::sync_channel(1));
+        let request = request(Arc::clone(&self.store), Key::from(name));
+        let (done, result) = mpsc::sync_channel(1);
         self.runtime.spawn(async move { drop(done.send(request.await)) });
         result.recv()?.map_err(|error| self.failed(doing, &error))
     }

@@ -65,7 +65,8 @@ impl Recorder {
         ensure!(revision == self.last.next(), "revision {revision} follows revision {}", self.last);
         let change = (revision, digest(&rows));
         let bytes = self.push(HistoryRecord::Changes { revision, time: self.time.max(now), rows }, now).bytes;
-        (self.last, self.tip.change) = (revision, Some(change));
+        self.last = revision;
+        self.tip.change = Some(change);
         if bytes >= PIECE_BYTES {
             self.close();
         }
@@ -105,27 +106,32 @@ impl Recorder {
 
     /// Records the difference from the last sample. `at` was read after the content.
     pub fn sample(&mut self, found: Unversioned, at: Confirmation) {
-        let (has_chain, known) =
-            (std::mem::replace(&mut self.has_chain, true), std::mem::take(&mut self.known));
+        let has_chain = std::mem::replace(&mut self.has_chain, true);
+        let known = std::mem::take(&mut self.known);
         let known = if has_chain { known } else { Unversioned::default() };
         let leases = difference(&known.leases, &found.leases);
-        let (mut v2_rows, mut unversioned) = (Vec::new(), self.sampled.unversioned);
+        let mut v2_rows = Vec::new();
+        let mut unversioned = self.sampled.unversioned;
         if !Rc::ptr_eq(&known.v2_rows, &found.v2_rows) {
-            (v2_rows, unversioned) =
-                (difference(&known.v2_rows, &found.v2_rows), hash_rows(found.v2_rows.iter()));
+            v2_rows = difference(&known.v2_rows, &found.v2_rows);
+            unversioned = hash_rows(found.v2_rows.iter());
         }
-        let (status, users) =
-            (found.status, (!has_chain || found.status != known.status).then(|| found.users.clone()));
+        let status = found.status;
+        let users = (!has_chain || found.status != known.status).then(|| found.users.clone());
         self.tip.unversioned_changes = found.changes;
         self.known = found;
         if users.is_none() && leases.is_empty() && v2_rows.is_empty() {
             return;
         }
-        let (previous, time) = (if has_chain { self.sampled.time } else { WallMs(0) }, self.stamp(at.time));
-        let (revision, previous_until) = (at.revision, self.tip.confirmed);
+        let previous = if has_chain { self.sampled.time } else { WallMs(0) };
+        let time = self.stamp(at.time);
+        let revision = at.revision;
+        let previous_until = self.tip.confirmed;
         self.sampled = Base { revision, time, status, unversioned, previous_until, ..Base::default() };
         let record = HistoryRecord::Sample(Sample { result: self.sampled, previous, users, leases, v2_rows });
-        let (run, after, bytes) = (self.run, previous.0, self.count(&record));
+        let run = self.run;
+        let after = previous.0;
+        let bytes = self.count(&record);
         let segment = Segment {
             has_samples: true,
             run,
@@ -141,7 +147,8 @@ impl Recorder {
 
     /// The next sample is whole, so that older ones can be deleted with the previous snapshot.
     pub fn add_snapshot(&mut self, base: &Base) {
-        (self.has_chain, self.bytes) = (false, 0);
+        self.has_chain = false;
+        self.bytes = 0;
         self.tip.confirmed =
             self.tip.confirmed.max(Confirmation { time: base.time, revision: base.revision });
     }
@@ -149,8 +156,11 @@ impl Recorder {
     /// Ends the open batch, and returns the number of batches to store.
     pub fn close(&mut self) -> usize {
         if let Some(mut batch) = self.open.take() {
-            let (until, last, sampled) = (self.time, self.last.0.unsigned_abs(), self.sampled.time);
-            (batch.segment, batch.body.tip) = (Segment { until, last, sampled, ..batch.segment }, self.tip);
+            let until = self.time;
+            let last = self.last.0.unsigned_abs();
+            let sampled = self.sampled.time;
+            batch.segment = Segment { until, last, sampled, ..batch.segment };
+            batch.body.tip = self.tip;
             self.closed.push_back(Arc::new(batch));
             self.time.0 += 1;
         }

@@ -51,7 +51,8 @@ pub fn select(
                 .any(|branch| (branch.lineage.id, branch.began) == (Some(folder.lineage), folder.began))
         });
     }
-    let (mut choices, mut problems) = (Vec::new(), Vec::new());
+    let mut choices = Vec::new();
+    let mut problems = Vec::new();
     for reader in &readers {
         match damage_of(reader.choices(moment))? {
             Ok(found) => {
@@ -282,8 +283,9 @@ impl Reader {
         let ends = earlier.map(|segment| {
             if segment.until <= time { segment.last_revision() } else { segment.after_revision() }
         });
-        let (mut found, mut confirmations, mut damage) =
-            (ends.fold(base.revision, Ord::max), Vec::new(), None);
+        let mut found = ends.fold(base.revision, Ord::max);
+        let mut confirmations = Vec::new();
+        let mut damage = None;
         let next = changes.iter().filter(|segment| segment.until > time).min_by_key(|segment| segment.from);
         let around = next.map_or(time, |next| next.from.max(time)).0 + UNCONFIRMED_MS_MAX;
         let is_near =
@@ -329,11 +331,13 @@ fn ambiguous(choices: &[(&Reader, Content, Revision)]) -> String {
         Content,
         Revision,
     )| {
-        let (point, time) = (Point { revision: *revision, snapshot: base.time }, show_time(base.time));
+        let point = Point { revision: *revision, snapshot: base.time };
+        let time = show_time(base.time);
         if base.first() > *revision {
             return format!("\n  (the content of {time} cannot be restored with this revision)");
         }
-        let (lineage, end) = (history.folder.lineage, show_time(history.written()));
+        let lineage = history.folder.lineage;
+        let end = show_time(history.written());
         format!(
             "\n  --at {point}    with the content of {time}, from lineage {lineage}, which was saved until {end}"
         )

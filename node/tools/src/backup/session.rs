@@ -128,7 +128,8 @@ impl Session<'_> {
         let mut left = self.snapshot.get().map_or(0, |_| self.recorder.borrow_mut().close());
         while left > 0 {
             let Some(batch) = self.recorder.borrow().oldest() else { break };
-            let (writer, current) = (Arc::clone(&self.writer), batch.current);
+            let writer = Arc::clone(&self.writer);
+            let current = batch.current;
             let written = backup
                 .with_store(move |store| store.write(&writer, Name::Segment(batch.segment), &batch.body));
             if let Err(error) = written.await {
@@ -161,12 +162,14 @@ impl Session<'_> {
     }
 
     async fn check_regularly(&self) -> Result<Infallible> {
-        let (mut round, mut failures) = (0, 0);
+        let mut round = 0;
+        let mut failures = 0;
         loop {
             self.until(|recorder| self.snapshot.get().is_some() && recorder.unsent_bytes < UNSENT_BYTES_MAX)
                 .await;
             let next = Instant::now() + CHECK_INTERVAL;
-            (round, failures) = (round + 1, failures + 1);
+            round = round + 1;
+            failures = failures + 1;
             match self.check(round).await {
                 Ok(()) => {
                     self.backup.progress.borrow_mut().succeed(Task::Checks);
@@ -183,7 +186,8 @@ impl Session<'_> {
 
     /// Records a sample, and confirms that the backup is current.
     async fn check(&self, round: usize) -> Result<()> {
-        let (asked, is_etcd) = (Clock.now().wall, self.writer.origin.identity.is_etcd);
+        let asked = Clock.now().wall;
+        let is_etcd = self.writer.origin.identity.is_etcd;
         let (seen, status) = self.look().await?;
         let has_peers = self.backup.ask(&self.member, ANSWER_LIMIT, cluster::has_peers).await?;
         self.recorder.borrow_mut().tip.has_peers = has_peers;

@@ -27,7 +27,8 @@ impl Session<'_> {
     /// Fails once the pause after an error has reached its limit, because another member may succeed.
     pub(super) async fn save_snapshots(&self) -> Result<Infallible> {
         // The time of the newest snapshot may be in the future, after a jump of the clock.
-        let (mut pause, mut saved) = (PAUSE, Instant::now());
+        let mut pause = PAUSE;
+        let mut saved = Instant::now();
         loop {
             while !self.is_due() && saved.elapsed() < self.backup.options.base_interval {
                 sleep(POLL).await;
@@ -36,7 +37,8 @@ impl Session<'_> {
                 Ok(revision) => {
                     self.backup.progress.borrow_mut().succeed(Task::Snapshots);
                     say(&format!("saved a snapshot of revision {revision}"));
-                    (pause, saved) = (PAUSE, Instant::now());
+                    pause = PAUSE;
+                    saved = Instant::now();
                 }
                 Err(error) if pause >= PAUSE_MAX => return Err(error),
                 Err(error) => {
@@ -50,7 +52,8 @@ impl Session<'_> {
 
     fn is_due(&self) -> bool {
         let Some(Snapshot { base, parts, .. }) = self.snapshot.get() else { return true };
-        let (age, recorder) = (Clock.now().wall.0.saturating_sub(base.time.0), self.recorder.borrow());
+        let age = Clock.now().wall.0.saturating_sub(base.time.0);
+        let recorder = self.recorder.borrow();
         u128::from(age) >= self.backup.options.base_interval.as_millis()
             || recorder.bytes > ((parts + 1) * PIECE_BYTES as u64).max(SMALL_BYTES)
             || recorder.has_chain && recorder.known.status != base.status
@@ -71,7 +74,8 @@ impl Session<'_> {
             ..Base::default()
         };
         let mut snapshot = Snapshot { run: self.recorder.borrow().run, parts: 0, base };
-        let (uploaded, writer) = (self.upload_parts(&mut snapshot).await, Arc::clone(&self.writer));
+        let uploaded = self.upload_parts(&mut snapshot).await;
+        let writer = Arc::clone(&self.writer);
         let saved = self.backup.with_store(move |store| {
             let body = uploaded.inspect_err(|_| {
                 // The parts may have filled the disk. After another error, the upkeep deletes them.
@@ -85,18 +89,22 @@ impl Session<'_> {
         self.snapshot.set(Some(snapshot));
         self.backup.folder.set(Some(self.writer.folder));
         let mut progress = self.backup.progress.borrow_mut();
-        (progress.snapshot, progress.is_wrong) = (Some(time), false);
+        progress.snapshot = Some(time);
+        progress.is_wrong = false;
         Ok(snapshot.base.revision)
     }
 
     /// Returns the body of the last object.
     async fn upload_parts(&self, snapshot: &mut Snapshot) -> Result<Body> {
-        let (backup, mut rest, mut uploads) = (self.backup, BytesMut::new(), VecDeque::new());
+        let backup = self.backup;
+        let mut rest = BytesMut::new();
+        let mut uploads = VecDeque::new();
         let write = async |bytes: &[u8]| {
             rest.extend_from_slice(bytes);
             while rest.len() > PIECE_BYTES {
                 snapshot.parts += 1;
-                let (writer, name) = (Arc::clone(&self.writer), snapshot.object(snapshot.parts - 1));
+                let writer = Arc::clone(&self.writer);
+                let name = snapshot.object(snapshot.parts - 1);
                 let body = Body { data: rest.split_to(PIECE_BYTES).freeze(), ..Body::default() };
                 uploads.push_back(backup.with_store(move |store| store.write(&writer, name, &body)));
                 if uploads.len() == PIECES_AT_ONCE
@@ -122,8 +130,8 @@ fn complete(store: &Arc<Store>, writer: &Writer, mut snapshot: Snapshot, body: &
     let database =
         Database::open(StoredSnapshot::new(store, writer.folder, snapshot, body.data.clone(), is_etcd)?)?;
     let EtcdState { compact_revision, v2_rows, .. } = EtcdState::read(&database)?;
-    let (revision, least) =
-        (database.newest_revision()?.max(compact_revision).max(Revision(1)), snapshot.base.revision);
+    let revision = database.newest_revision()?.max(compact_revision).max(Revision(1));
+    let least = snapshot.base.revision;
     ensure!(revision >= least, "the member is behind: it has revision {revision}, but {least} is needed");
     snapshot.base =
         Base { revision, compact_revision, unversioned: hash_rows(v2_rows.iter()), ..snapshot.base };

@@ -114,8 +114,10 @@ impl Reader {
         last: Revision,
         mut visit: impl FnMut(&[(Bytes, Bytes)]) -> Result<()>,
     ) -> Result<Reached> {
-        let (mut revision, mut time, mut damage, mut known) =
-            (base.revision, base.time, None, self.change_at(base)?);
+        let mut revision = base.revision;
+        let mut time = base.time;
+        let mut damage = None;
+        let mut known = self.change_at(base)?;
         let place = self.store.show(self.history.folder);
         for segment in &self.history.changes {
             if revision >= last || !(segment.after_revision()..segment.last_revision()).contains(&revision) {
@@ -140,7 +142,10 @@ impl Reader {
                         break;
                     }
                     visit(&rows)?;
-                    (revision, time, damage, known) = (next, at, None, change);
+                    revision = next;
+                    time = at;
+                    damage = None;
+                    known = change;
                 }
                 previous = change;
             }
@@ -160,7 +165,8 @@ impl Reader {
         period: RangeInclusive<WallMs>,
         mut visit: impl FnMut(u64, Sample),
     ) -> Result<Option<String>> {
-        let (mut reached, mut damage) = (BTreeMap::<u64, WallMs>::new(), None);
+        let mut reached = BTreeMap::<u64, WallMs>::new();
+        let mut damage = None;
         for segment in
             self.history.samples_since(*period.start()).filter(|segment| segment.from <= *period.end())
         {
@@ -247,14 +253,16 @@ impl Source {
         reader.replay(&snapshot.base, revision, |_| Ok(()))?.damage.map_or(Ok(()), Err)?;
         reader.store.check_snapshot(reader.history.folder, snapshot)?;
         let database = reader.database(snapshot)?;
-        let (mut state, mut users, mut sampled) =
-            (EtcdState::read(&database)?, Bytes::new(), snapshot.base.time);
+        let mut state = EtcdState::read(&database)?;
+        let mut users = Bytes::new();
+        let mut sampled = snapshot.base.time;
         let mut status = snapshot.base.status;
         if let Some(run) = run {
             reader.samples(content.time..=content.time, |of, mut sample| {
                 if of == run {
                     if let Some(changed) = sample.users.take().filter(|changed| !changed.is_empty()) {
-                        (users, status) = (changed, sample.result.status);
+                        users = changed;
+                        status = sample.result.status;
                     }
                     sampled = sample.result.time;
                     state.apply(sample);
@@ -308,7 +316,8 @@ impl Source {
         progress: &dyn Fn(u64),
     ) -> Result<RestoredFrom> {
         let mut import = Import::begin(directory, &self.state, to, self.newest)?;
-        let (mut time, mut unknown_ttls) = (None, 0);
+        let mut time = None;
+        let mut unknown_ttls = 0;
         match self.data {
             Data::File(database) => import.take_all(&database, progress)?,
             Data::Backup(backup) => {

@@ -164,10 +164,12 @@ impl Store {
     }
 
     pub fn branch(&self, history: &History) -> Result<Branch> {
-        let (Origin { identity, owners, .. }, written) = (self.origin(history)?, history.written());
+        let Origin { identity, owners, .. } = self.origin(history)?;
+        let written = history.written();
         let is_disputed =
             history.names().any(|name| matches!(name, Name::Disputed(stamp) if stamp >= written));
-        let (last, began) = (history.last(), history.folder.began);
+        let last = history.last();
+        let began = history.folder.began;
         Ok(Branch { lineage: identity.lineage, owners, last, began, written: written.0, is_disputed })
     }
 
@@ -176,7 +178,8 @@ impl Store {
         let newest: BTreeMap<_, _> =
             histories.iter().map(|history| (history.folder.lineage, history)).collect();
         let counts = |history: &&History| {
-            let (last, written) = (newest[&history.folder.lineage], history.written().0);
+            let last = newest[&history.folder.lineage];
+            let written = history.written().0;
             history.folder == last.folder
                 || written > last.folder.began.max(last.written().0.saturating_sub(IN_USE_MS))
         };

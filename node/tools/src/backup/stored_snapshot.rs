@@ -109,7 +109,8 @@ impl FileBytes for StoredSnapshot {
         let mut read = Vec::with_capacity(bytes);
         while read.len() < bytes {
             let at = offset + read.len() as u64;
-            let (number, start) = (at / PIECE_BYTES as u64, (at % PIECE_BYTES as u64) as usize);
+            let number = at / PIECE_BYTES as u64;
+            let start = (at % PIECE_BYTES as u64) as usize;
             let part = self.read_part(number, start, (bytes - read.len()).min(PIECE_BYTES - start));
             read.extend_from_slice(&part.map_err(|error| format!("{error:#}"))?);
         }

@@ -89,7 +89,8 @@ fn old_snapshots_wait_for_a_verified_one_only_with_verification() {
 #[test]
 fn half_a_snapshot_and_files_of_others_are_no_data() {
     let (root, store) = open();
-    let (writer, part) = (Writer::default(), Snapshot { parts: 2, ..snapshot(2) }.object(0));
+    let writer = Writer::default();
+    let part = Snapshot { parts: 2, ..snapshot(2) }.object(0);
     store.write(&writer, part, &Body::default()).unwrap();
     fs::write(root.path().join(format!("{}/snapshot-notes", writer.folder)), []).unwrap();
     assert_eq!(Vec::from_iter(list(&store).names()), [part]);
@@ -99,7 +100,8 @@ fn half_a_snapshot_and_files_of_others_are_no_data() {
 #[test]
 fn a_new_master_key_decrypts_the_data_of_ancestors() {
     let root = tempfile::tempdir().unwrap();
-    let (keys, name) = (root.path().join("keys"), Name::Snapshot(snapshot(2)));
+    let keys = root.path().join("keys");
+    let name = Name::Snapshot(snapshot(2));
     let with = |names: &str| {
         let lines = names.split(' ').map(|name| format!("{name} {}A=\n", name.repeat(42)));
         fs::write(&keys, Vec::from_iter(lines).concat()).unwrap();
@@ -108,12 +110,14 @@ fn a_new_master_key_decrypts_the_data_of_ancestors() {
         store
     };
     for (began, names) in [(0, "a"), (1, "b a")] {
-        let (store, mut writer) = (with(names), Writer::default());
+        let store = with(names);
+        let mut writer = Writer::default();
         assert_eq!(
             store.require_master(store.masters().unwrap().unwrap().first().1, None).is_ok(),
             began == 0
         );
-        (writer.folder.began, writer.origin.key) = (began, store.choose_key(None).unwrap());
+        writer.folder.began = began;
+        writer.origin.key = store.choose_key(None).unwrap();
         store.store_keys(&writer).unwrap();
         store.write(&writer, name, &Body::default()).unwrap();
     }

@@ -28,7 +28,8 @@ const UNFINISHED_MAX: usize = 2;
 impl Session<'_> {
     /// Fails if the cluster has a successor. The next admission then reports it.
     pub(super) async fn upkeep_regularly(&self) -> Result<Infallible> {
-        let (mut next, mut seen) = (Instant::now(), None);
+        let mut next = Instant::now();
+        let mut seen = None;
         loop {
             sleep(PAUSE).await;
             let master = self.backup.store.masters().ok().flatten().map(|masters| masters.first().1);
@@ -36,7 +37,8 @@ impl Session<'_> {
             if now == seen && Instant::now() < next {
                 continue;
             }
-            (next, seen) = (Instant::now() + INTERVAL, now);
+            next = Instant::now() + INTERVAL;
+            seen = now;
             let checked = match self.upkeep().await {
                 Ok(Some(own)) => Box::pin(self.check_folder(&own)).await,
                 Ok(None) => bail!("a successor of this cluster writes to {}", self.backup.store.location),
@@ -52,7 +54,9 @@ impl Session<'_> {
     /// Reports a copy of the cluster, and times in the future. Neither ends the session: a new admission could raise
     /// the alarm in the original cluster instead of the copy.
     async fn check_folder(&self, own: &History) -> Result<()> {
-        let (backup, folder, run) = (self.backup, self.writer.folder, self.recorder.borrow().run);
+        let backup = self.backup;
+        let folder = self.writer.folder;
+        let run = self.recorder.borrow().run;
         let others = own.changes.iter().filter(|other| other.run != run && other.until > self.compared.get());
         if let Some(other) = others.max_by_key(|other| other.until).copied() {
             let read = backup.with_store(move |store| damage_of(store.segment(folder, other))).await?;
@@ -88,10 +92,14 @@ impl Session<'_> {
 
     /// Returns the listing of the folder, or `None` if the cluster has a successor.
     pub(super) async fn upkeep(&self) -> Result<Option<History>> {
-        let (options, writer, snapshot) =
-            (self.backup.options, Arc::clone(&self.writer), self.snapshot.get());
-        let (now, owner, verifies) = (Clock.now().wall, options.owner, !options.verify_interval.is_zero());
-        let (cutoff, has_rival) = (self.cutoff(now), self.has_rival.get());
+        let options = self.backup.options;
+        let writer = Arc::clone(&self.writer);
+        let snapshot = self.snapshot.get();
+        let now = Clock.now().wall;
+        let owner = options.owner;
+        let verifies = !options.verify_interval.is_zero();
+        let cutoff = self.cutoff(now);
+        let has_rival = self.has_rival.get();
         let listed = self.backup.with_store(move |store| {
             let (own, mut others): (Vec<_>, Vec<_>) =
                 store.folders()?.into_iter().partition(|history| history.folder == writer.folder);
@@ -211,8 +219,8 @@ pub(super) fn merge(store: &Store, writer: &Writer, history: &History, now: Wall
                     && period(merged) == period(&next)
                     && *size + bytes <= PIECE_BYTES as u64 =>
             {
-                (*merged, *size) =
-                    (Segment { from: merged.from, after: merged.after, ..next }, *size + bytes);
+                *merged = Segment { from: merged.from, after: merged.after, ..next };
+                *size = *size + bytes;
                 sources.push(next);
             }
             _ => groups.push((next, bytes, vec![next])),
@@ -239,7 +247,8 @@ fn replace(store: &Store, writer: &Writer, merged: Segment, sources: &[Segment])
         if source.until > until {
             let next = store.read(writer.folder, Name::Segment(*source))?;
             body.records.extend(next.records);
-            (body.tip, until) = (next.tip, source.until);
+            body.tip = next.tip;
+            until = source.until;
         }
     }
     if merged != sources[0] {

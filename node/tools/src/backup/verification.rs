@@ -79,8 +79,8 @@ impl Backup<'_> {
     /// Returns the verified revision.
     pub(super) async fn verify(&self, folder: Folder) -> Result<Revision> {
         let history = self.with_store(move |store| store.history(folder)).await?;
-        let (snapshot, revision) =
-            (*history.snapshots.last().context("the backup has no snapshot")?, history.last());
+        let snapshot = *history.snapshots.last().context("the backup has no snapshot")?;
+        let revision = history.last();
         let mut expected = self.hash(folder, revision).await?;
         let newest = expected.header.as_ref().map_or(0, |header| header.revision);
         if newest == revision.0 {

@@ -62,7 +62,8 @@ impl Client {
             return Err(Failure::new(FAILED, text));
         }
         let limit = self.connection.command_timeout.unwrap_or(COMMAND_TIMEOUT);
-        let (is_sent, mut last_error) = (Cell::new(false), String::new());
+        let is_sent = Cell::new(false);
+        let mut last_error = String::new();
         let attempt = async |channel: Channel| {
             is_sent.set(true);
             Box::pin(send(channel, request.clone())).await
@@ -80,7 +81,9 @@ impl Client {
             last_error = format!("; last error from {}: {}", self.member(number).0, cause(&status));
             Ok(())
         };
-        let (began, probes, members) = (Instant::now(), Cell::new(0), self.members().len());
+        let began = Instant::now();
+        let probes = Cell::new(0);
+        let members = self.members().len();
         let probe = |channel: Channel| {
             // Some requests need no leader, so every member will do once an election has had its time.
             let is_early =

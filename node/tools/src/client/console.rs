@@ -38,7 +38,9 @@ impl Console {
 
     /// Tries each member once, until one serves or rejects the request.
     pub async fn ask<T: DeserializeOwned>(&self, endpoint: &str, body: &Value) -> Result<T, ConsoleError> {
-        let (members, mut failures, mut not_served) = (self.client.members(), Vec::new(), None);
+        let members = self.client.members();
+        let mut failures = Vec::new();
+        let mut not_served = None;
         let in_turn = members.iter().enumerate().cycle().skip(self.preferred.get());
         for (at, (address, _)) in in_turn.take(members.len()) {
             match self.ask_member(address, endpoint, body).await {

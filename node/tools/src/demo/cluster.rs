@@ -60,12 +60,14 @@ impl Cluster {
             reserve(free_ports).or_else(|_| reserve(true)).context("cannot listen on 127.0.0.1")?;
         let directory = Directory::create()
             .context("cannot create the directory of the demo; set TMPDIR to a writable directory")?;
-        let (mut peers, mut members) = (Vec::new(), Vec::new());
+        let mut peers = Vec::new();
+        let mut members = Vec::new();
         for Ports { name, peer, .. } in &ports {
             peers.push(format!("{name}=http://{}", peer.local_addr()?));
         }
         for Ports { name, client, peer } in &ports {
-            let (client, peer) = (client.local_addr()?, peer.local_addr()?);
+            let client = client.local_addr()?;
+            let peer = peer.local_addr()?;
             members.push(Member::new(*name, client, peer, &peers.join(","), &directory.path)?);
         }
         Ok(Self {
@@ -149,7 +151,8 @@ fn reserve(free_ports: bool) -> io::Result<(TcpListener, Vec<Ports>)> {
         socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, if free_ports { 0 } else { usual })))?;
         Ok(socket)
     };
-    let (listener, mut ports) = (bind(USUAL_PORT)?.listen(BACKLOG)?, Vec::new());
+    let listener = bind(USUAL_PORT)?.listen(BACKLOG)?;
+    let mut ports = Vec::new();
     for (name, client, peer) in MEMBERS {
         ports.push(Ports { name, client: bind(client)?, peer: bind(peer)? });
     }

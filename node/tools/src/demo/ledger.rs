@@ -128,8 +128,10 @@ impl Ledger {
     pub async fn keep_checking(&self, cluster: &Cluster) -> Infallible {
         let mut reported = None;
         loop {
-            let (changes, before) = (cluster.changes.get(), self.counts());
-            let (members, mut checked) = (cluster.running(0), Vec::new());
+            let changes = cluster.changes.get();
+            let before = self.counts();
+            let members = cluster.running(0);
+            let mut checked = Vec::new();
             sleep(CHECK_INTERVAL).await;
             for member in &members {
                 if self.check(member).await.is_ok() && member.read_back.get() > before.acknowledged {

@@ -61,7 +61,8 @@ pub async fn create(member: &Member) -> Result<()> {
 }
 
 pub async fn keep_changing(cluster: &Cluster) -> Infallible {
-    let (mut number, interval) = (usize::from(WORKERS), Duration::from_secs(WORKER_INTERVAL_S.into()));
+    let mut number = usize::from(WORKERS);
+    let interval = Duration::from_secs(WORKER_INTERVAL_S.into());
     loop {
         number += 1;
         let next = sleep(interval);
@@ -78,9 +79,10 @@ pub async fn keep_changing(cluster: &Cluster) -> Infallible {
 async fn add_worker(member: &Member, number: usize, ttl_s: u8) -> Result<(), Status> {
     let grant = LeaseGrantRequest { ttl: ttl_s.into(), id: 0 };
     let granted = member.ask(LeaseClient::new(member.channel.clone()).lease_grant(grant)).await?;
-    let (lease, arrival) = (granted.id, granted.header.unwrap_or_default().revision);
-    let (address, job) =
-        (format!("10.0.0.{}:8080", number % 250 + 1), format!("00500/{arrival:020}-{lease:016x}"));
+    let lease = granted.id;
+    let arrival = granted.header.unwrap_or_default().revision;
+    let address = format!("10.0.0.{}:8080", number % 250 + 1);
+    let job = format!("00500/{arrival:020}-{lease:016x}");
     let instance = json!({ "address": address, "weight": number % 3 + 1 });
     let holder = json!({ "host": format!("worker-{number}"), "pid": 4100, "command": "count-stock" });
     let rollout = json!({ "service": "checkout", "release": number / 10 + 1, "percent": number % 10 * 10 });
@@ -114,7 +116,8 @@ async fn watch(member: &Member) -> Result<(), Status> {
 
 /// The user has no password, and authentication stays disabled.
 async fn add_user(member: &Member, user: &str, role: &str, access: Type) -> Result<(), Status> {
-    let (mut auth, keys) = (AuthClient::new(member.channel.clone()), below("shop/"));
+    let mut auth = AuthClient::new(member.channel.clone());
+    let keys = below("shop/");
     let options = Some(UserAddOptions { no_password: true });
     let add = AuthUserAddRequest { name: user.into(), options, ..Default::default() };
     unless_it_exists(member.ask(auth.user_add(add)).await)?;
@@ -137,7 +140,8 @@ async fn put_v2(member: &Member, key: &str, value: &str) -> Result<()> {
     let host = member.address;
     let request =
         format!("PUT /v2/keys/{key}?value={value} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 0\r\n\r\n");
-    let (mut connection, mut status) = (TcpStream::connect(host).await?, [0_u8; 12]);
+    let mut connection = TcpStream::connect(host).await?;
+    let mut status = [0_u8; 12];
     connection.write_all(request.as_bytes()).await?;
     connection.read_exact(&mut status).await?;
     ensure!(status.starts_with(b"HTTP/1.1 2"), "the v2 API returned {}", status.escape_ascii());

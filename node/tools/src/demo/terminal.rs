@@ -113,7 +113,8 @@ impl Screen {
     pub fn draw(&mut self, lines: impl FnOnce(usize) -> Vec<String>) -> io::Result<()> {
         let size = tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_row > 0);
         let size = size.map_or((USUAL_ROWS, 0), |size| (size.ws_row, size.ws_col));
-        let (rows, mut text) = (usize::from(size.0), String::new());
+        let rows = usize::from(size.0);
+        let mut text = String::new();
         if size != self.size {
             self.size = size;
             self.shown.clear();

@@ -64,7 +64,8 @@ impl View {
     pub fn update(&mut self, cluster: &Cluster, ledger: &Ledger) -> io::Result<()> {
         let Self { screen, style, rates, sampled } = self;
         let Some(screen) = screen else { return cluster.events.take().into_iter().try_for_each(print_line) };
-        let (counts, elapsed) = (ledger.counts(), sampled.0.elapsed());
+        let counts = ledger.counts();
+        let elapsed = sampled.0.elapsed();
         if elapsed >= BAR_TIME {
             if rates.len() == BARS_MAX {
                 rates.pop_front();

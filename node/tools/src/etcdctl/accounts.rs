@@ -45,7 +45,8 @@ async fn apply_role(client: &Client, role: &str, wanted: &[Permission]) -> Resul
 
 async fn apply_user(client: &Client, name: &str, user: &User) -> Result<()> {
     let known = rpc!(client, Read, AuthClient::user_list, proto::AuthUserListRequest {})?.users;
-    let (password, hashed_password) = (user.password.clone(), String::new());
+    let password = user.password.clone();
+    let hashed_password = String::new();
     let login = proto::AuthenticateRequest { name: name.into(), password: password.clone() };
     if !known.iter().any(|known| known == name) {
         let options = Some(UserAddOptions { no_password: password.is_empty() });

@@ -54,7 +54,8 @@ pub async fn run(client: &Client, page: &mut Page, request: Request) -> Result<(
         }
         Request::Status => {
             let status = rpc!(client, Read, AuthClient::auth_status, AuthStatusRequest {})?;
-            let (enabled, revision) = (status.enabled, status.auth_revision);
+            let enabled = status.enabled;
+            let revision = status.auth_revision;
             match page.format() {
                 Format::Simple => {
                     page.line(format!("Authentication Status: {enabled}\nAuthRevision: {revision}"))

@@ -225,7 +225,9 @@ impl<T: Serialize> Layout<T> {
         clients: &[(String, Client)],
         answers: Vec<Result<T, Failure>>,
     ) -> Result<()> {
-        let (name, mut all, mut code) = (self.name, Vec::new(), FAILED);
+        let name = self.name;
+        let mut all = Vec::new();
+        let mut code = FAILED;
         for ((address, _), answer) in clients.iter().zip(answers) {
             match answer {
                 Ok(response) => all.push((address.as_str(), response)),

@@ -23,7 +23,8 @@ pub fn list(values: &[impl Serialize]) -> String {
 }
 
 fn convert(mut rest: &str, is_hex: bool) -> String {
-    let (mut converted, mut field) = (String::with_capacity(rest.len()), "");
+    let mut converted = String::with_capacity(rest.len());
+    let mut field = "";
     while let Some((before, after)) = rest.split_once('"') {
         converted += before;
         let mut end = 0;

@@ -46,7 +46,8 @@ pub async fn run(client: &Client, page: &mut Page, names: &[String]) -> Result<(
 
 /// `serves` has each voter, in the order of the restarts. A restart waits until its member serves.
 fn keeps_quorum(serves: &[bool]) -> bool {
-    let (serving, majority) = (serves.iter().filter(|serves| **serves).count(), serves.len() / 2 + 1);
+    let serving = serves.iter().filter(|serves| **serves).count();
+    let majority = serves.len() / 2 + 1;
     // A single member cannot avoid a pause. A first member that is down may need the rollout to recover.
     serving > majority || serving == majority && serves[1..].iter().all(|serves| *serves)
 }

@@ -50,7 +50,8 @@ pub struct Keys {
 impl Keys {
     /// The fields `key` and `range_end` of a request.
     pub fn bounds(&self) -> (Bytes, Bytes) {
-        let (key, open) = (bytes_of(&self.key), Bytes::from_static(b"\0"));
+        let key = bytes_of(&self.key);
+        let open = Bytes::from_static(b"\0");
         match (self.prefix, self.from_key) {
             (false, false) => (key, self.range_end.as_deref().map(bytes_of).unwrap_or_default()),
             _ if key.is_empty() => (open.clone(), open),
@@ -165,7 +166,8 @@ impl Get {
             ensure!(number(max) == 0 || min <= max, Failure::new(UNSUPPORTED, text));
         }
         let (key, range_end) = self.keys.bounds();
-        let (order, sort_target) = (self.order.unwrap_or_default(), self.sort_by.unwrap_or_default());
+        let order = self.order.unwrap_or_default();
+        let sort_target = self.sort_by.unwrap_or_default();
         // The keys have this order without sorting.
         let is_natural = (order, sort_target) == (SortOrder::Ascend as i32, SortTarget::Key as i32);
         Ok(RangeRequest {

@@ -65,7 +65,8 @@ pub async fn run(client: &Client, page: &mut Page, request: Request) -> Result<(
     match request {
         Request::Grant { ttl } => {
             let granted = rpc!(client, Write, LeaseClient::lease_grant, LeaseGrantRequest { ttl, id: 0 })?;
-            let (id, ttl) = (granted.id, granted.ttl);
+            let id = granted.id;
+            let ttl = granted.ttl;
             match page.format() {
                 Format::Simple => page.line(format!("lease {} granted with TTL({ttl}s)", lease_text(id))),
                 Format::Fields => fields(page, granted.header, id, ttl),

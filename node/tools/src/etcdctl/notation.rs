@@ -113,7 +113,8 @@ pub fn read_line() -> Option<Vec<u8>> {
 pub fn parse_line<T: Parser>(line: &[u8]) -> Result<T, Failure> {
     let invalid =
         |reason: &str| Failure::new(BAD_INPUT, format!("invalid request {}: {reason}", quoted(line)));
-    let (mut rest, mut words) = (line, vec![OsString::from(">")]);
+    let mut rest = line;
+    let mut words = vec![OsString::from(">")];
     while let Some(first) = rest.first().copied() {
         let word = if b"\"'".contains(&first) {
             unquote(&mut rest).ok_or_else(|| invalid("a quote is not closed, or an escape is unknown"))?

@@ -101,7 +101,8 @@ pub async fn run(client: &Client, page: &mut Page, options: &Options) -> Result<
 /// Spreads the writes over all members that have a leader.
 async fn measure(client: &Client, prefix: &str, load: Load) -> Measurement {
     let members = client.serving_members().await;
-    let (began, progress) = (Instant::now(), ProgressBar::new(LENGTH.as_secs()));
+    let began = Instant::now();
+    let progress = ProgressBar::new(LENGTH.as_secs());
     let put = async |number: u32| {
         sleep_until(began + Duration::from_secs(1) * number / load.writes_per_s).await;
         let key = format!("{prefix}{:0<KEY_BYTES$x}", xxh3_64(&number.to_be_bytes())).into();
@@ -131,9 +132,11 @@ async fn measure(client: &Client, prefix: &str, load: Load) -> Measurement {
 impl Measurement {
     /// The lines of etcdctl, for which scripts search.
     fn verdicts(&self, load: Load) -> Vec<String> {
-        let (times, count) = (self.latencies_s.iter().copied(), self.latencies_s.len().max(1) as f64);
+        let times = self.latencies_s.iter().copied();
+        let count = self.latencies_s.len().max(1) as f64;
         let rate = self.latencies_s.len() as f64 / self.length.as_secs_f64();
-        let (slowest, mean) = (times.clone().fold(0.0, f64::max), times.clone().sum::<f64>() / count);
+        let slowest = times.clone().fold(0.0, f64::max);
+        let mean = times.clone().sum::<f64>() / count;
         let deviation = (times.map(|time| (time - mean).powi(2)).sum::<f64>() / count).sqrt();
         let mut lines = Vec::from_iter((!self.errors.is_empty()).then(|| "FAIL: too many errors".to_owned()));
         lines.extend(self.errors.iter().map(|(error, count)| format!("FAIL: ERROR({error}) -> {count}")));

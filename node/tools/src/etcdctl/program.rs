@@ -118,7 +118,8 @@ pub async fn run(mut connection: Connection, options: &ArgMatches, program: Prog
         Program::Elect { name, proposal, .. } => (name, proposal, ELECTION_TTL_S, Vec::new()),
     };
     connection.ask_password()?;
-    let (client, style) = (connection.open().await?, Style::from_arg_matches(options)?);
+    let client = connection.open().await?;
+    let style = Style::from_arg_matches(options)?;
     let show = move |owner: &RangeResponse| {
         let mut page = Page::new(style);
         show_get(&mut page, owner);

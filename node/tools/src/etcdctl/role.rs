@@ -98,7 +98,8 @@ pub async fn run(client: &Client, page: &mut Page, request: Request) -> Result<(
             }
         }
         Request::GrantPermission { role, access, keys } => {
-            let (text, (key, range_end)) = (format!("Role {role} updated"), bounds(&keys));
+            let text = format!("Role {role} updated");
+            let (key, range_end) = bounds(&keys);
             let perm = Some(Permission { perm_type: access.into(), key, range_end });
             let request = AuthRoleGrantPermissionRequest { name: role, perm };
             page.done(rpc!(client, Write, AuthClient::role_grant_permission, request)?.header, text);

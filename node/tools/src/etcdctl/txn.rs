@@ -57,7 +57,8 @@ fn read_part<T>(options: &Options, prompt: &str, parse: fn(&[u8]) -> Result<T>) 
     if options.interactive {
         print_line(prompt)?;
     }
-    let (mut part, mut bytes) = (Vec::new(), 0);
+    let mut part = Vec::new();
+    let mut bytes = 0;
     loop {
         let line = read_line().ok_or_else(|| Failure::new(BAD_INPUT, format!("unexpected EOF. {HELP}")))?;
         if line.is_empty() {
@@ -132,7 +133,8 @@ fn show(page: &mut Page, response: &TxnResponse) {
                 .iter()
                 .map(|part| format!(r#"{{"Response":{}}}"#, json::text(part)))
                 .collect();
-            let (header, parts) = (json::text(&response.header), parts.join(","));
+            let header = json::text(&response.header);
+            let parts = parts.join(",");
             let succeeded = if response.succeeded { r#""succeeded":true,"# } else { "" };
             return page.line(format!(r#"{{"header":{header},{succeeded}"responses":[{parts}]}}"#));
         }

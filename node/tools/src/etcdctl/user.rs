@@ -104,7 +104,8 @@ impl Request {
                             !name.is_empty(),
                             Failure::new(BAD_ARGUMENTS, "the user name must not be empty")
                         );
-                        (login.name, login.password) = (name.to_owned(), given.to_owned());
+                        login.name = name.to_owned();
+                        login.password = given.to_owned();
                     }
                     (None, None) => login.password = login.ask()?,
                 }
@@ -119,7 +120,8 @@ impl Request {
 pub async fn run(client: &Client, page: &mut Page, request: Request) -> Result<()> {
     match request {
         Request::Add { login: Login { name, password, .. }, no_password, .. } => {
-            let (text, options) = (format!("User {name} created"), Some(UserAddOptions { no_password }));
+            let text = format!("User {name} created");
+            let options = Some(UserAddOptions { no_password });
             let request = AuthUserAddRequest { name, password, options, hashed_password: String::new() };
             page.done(rpc!(client, Write, AuthClient::user_add, request)?.header, text);
         }

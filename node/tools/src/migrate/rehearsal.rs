@@ -187,7 +187,8 @@ async fn ask<T>(
 /// etcd keeps serving with members that differ, but Quorate would not start.
 async fn compare_keys(tls: &PeerTls, members: &[MemberReport]) -> Result<()> {
     // 0 is the newest revision of each member.
-    let (mut revision, mut pages) = (0, Vec::new());
+    let mut revision = 0;
+    let mut pages = Vec::new();
     for _ in 0..COMPARISONS_MAX {
         let hash = async |member: &MemberReport| {
             let body = json!({ "revision": revision }).to_string();

@@ -56,8 +56,8 @@ fn describe(places: &Places, progress: Progress<'_>, report: &mut Report) -> Res
     let summary = database.summarise().with_context(|| places.database().display().to_string())?;
     progress("database of etcd", usize::try_from(summary.bytes).unwrap_or(usize::MAX));
     notes.into_iter().for_each(|note| report.find(Severity::Note, note));
-    (report.cluster_id, report.member_id) =
-        (log.identity.cluster.to_string(), log.identity.member.to_string());
+    report.cluster_id = log.identity.cluster.to_string();
+    report.member_id = log.identity.member.to_string();
     report.set_members(members);
     let end = log.entries.last().map_or(destination.applied, |entry| entry.id);
     let files = data_dir::logs_of_etcd(&places.log);

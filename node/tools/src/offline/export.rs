@@ -65,7 +65,8 @@ pub fn export(source: &Source<'_>, versions: Versions, salvages: bool, path: &Pa
     let has_log = log.is_some_and(|log| log.planner.end().index == view.applied().index);
 
     let failed = quorate_node::storage::error::failed("write", path);
-    let (mut file, mut digest) = (File::create(path).map_err(failed)?, digest::Context::new(&SHA256));
+    let mut file = File::create(path).map_err(failed)?;
+    let mut digest = digest::Context::new(&SHA256);
     let mut walk = BackupWalk::begin(&view, versions);
     loop {
         let piece = walk.advance(&view, PIECE_BYTES).map_err(|_| damaged("some values cannot be read"))?;

@@ -60,7 +60,8 @@ pub fn inspect(source: &Source<'_>, progress: Progress<'_>) -> Result<Report> {
     read(source, &directory, progress, &mut report)?;
     find_small_damage(source, &mut report)?;
     // The findings name files in the temporary directory. The operator needs the paths in the data directory.
-    let (copy, root) = (directory.root().display().to_string(), source.root.display().to_string());
+    let copy = directory.root().display().to_string();
+    let root = source.root.display().to_string();
     for finding in &mut report.findings {
         finding.text = finding.text.replace(&copy, &root);
     }
@@ -78,7 +79,8 @@ fn read(source: &Source<'_>, directory: &DataDir, progress: Progress<'_>, report
     };
     report.log = describe_segments(&files.segments);
     let unapplied = if report.log.disk_bytes <= SMALL_LOG_BYTES { LogIndex(0) } else { LogIndex(u64::MAX) };
-    let (memory, mut phases) = (MemoryBudget::of_process(None), Phases::default());
+    let memory = MemoryBudget::of_process(None);
+    let mut phases = Phases::default();
     let read = |bytes| progress("log", bytes);
     let mut found = Found::read(directory, &files.segments, memory, unapplied, &read, &mut phases)?;
 
@@ -115,7 +117,8 @@ fn read(source: &Source<'_>, directory: &DataDir, progress: Progress<'_>, report
         && let Some(conflict) = owner::conflict(source.root, own)?
     {
         report.find(Severity::Fatal, conflict);
-        (report.is_usable, report.needs_state) = (false, false);
+        report.is_usable = false;
+        report.needs_state = false;
     }
     if let Some(summary) = &summary {
         describe_state(summary, report);
@@ -141,11 +144,13 @@ fn check_rows(found: &mut Found, progress: Progress<'_>) -> Option<StoreSummary>
 /// Adds what a start will do with log and state.
 fn judge(found: &Found, has_others: bool, source: &Source<'_>, state: &Path, report: &mut Report) {
     let wal = source.wal.map_or_else(|| source.root.join("member/wal"), Path::to_path_buf);
-    let (wal, state) = (wal.display().to_string(), state.display().to_string());
-    let (in_log, in_state) = (found.describe_log(), found.describe_state());
+    let wal = wal.display().to_string();
+    let state = state.display().to_string();
+    let in_log = found.describe_log();
+    let in_state = found.describe_state();
     let log_found = found.log.as_ref().map_or_else(LogError::found, LogFound::of);
-    let (log_place, state_place) =
-        (Place { directory: &wal, found: &in_log }, Place { directory: &state, found: &in_state });
+    let log_place = Place { directory: &wal, found: &in_log };
+    let state_place = Place { directory: &state, found: &in_state };
     let state_found = found.state_found();
     if let Some(finding) = outlook((log_found, log_place), (state_found, state_place), has_others) {
         report.find(finding.severity, finding.text);

@@ -25,7 +25,8 @@ fn start_and_stop(root: &Path) -> Identity {
 }
 
 fn empty_state() -> EtcdState {
-    let (home, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let home = tempfile::tempdir().unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
     start_and_stop(home.path());
     export::export(&source(home.path()), Versions::of_release("3.7").unwrap(), false, file.path()).unwrap();
     EtcdState::read(&DatabaseFile::database(file.path(), None).unwrap()).unwrap()
@@ -33,7 +34,8 @@ fn empty_state() -> EtcdState {
 
 /// Writes 1,800 keys that the log lacks. Returns the newest journal of the state store.
 fn import_keys(root: &Path) -> PathBuf {
-    let (directory, state) = (DataDir::open(root, None).unwrap(), empty_state());
+    let directory = DataDir::open(root, None).unwrap();
+    let state = empty_state();
     let to = Destination {
         applied: LogId { term: Term(2), index: LogIndex(2) },
         configuration: bootstrap_entries(&founding().members).1,

@@ -76,7 +76,8 @@ pub async fn run(
     input: Stdio,
     lost: impl Future<Output = Instant>,
 ) -> Outcome {
-    let (mut lost, mut signals) = (pin!(lost), Signals::listen()?);
+    let mut lost = pin!(lost);
+    let mut signals = Signals::listen()?;
     let Some((program, arguments)) = command.split_first() else {
         return Ok(tokio::select! {
             _ = lost => report_loss(),
@@ -109,7 +110,8 @@ pub async fn run(
                 return Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)));
             }
             end = &mut lost => {
-                let (code, process_tree) = (report_loss(), process_tree(id));
+                let code = report_loss();
+                let process_tree = process_tree(id);
                 signal_all(Signal::SIGTERM);
                 let _ = timeout_at(end, child.wait()).await;
                 // The child may have ended and left other processes in its group. While these exist, the id

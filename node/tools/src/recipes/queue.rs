@@ -264,7 +264,8 @@ struct ListedJob {
 }
 
 async fn list(client: &Client, name: &str, output: Format) -> Outcome {
-    let (folder, taken) = (jobs(name), claimed(client, name).await?.0);
+    let folder = jobs(name);
+    let taken = claimed(client, name).await?.0;
     let waiting = client.range(&below(&folder)).await?.kvs;
     let shown = |job: &KeyValue| ListedJob {
         taken: taken.contains(&job.key[folder.len()..]),

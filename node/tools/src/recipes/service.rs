@@ -176,12 +176,13 @@ async fn keep_registered(
         session = Session::open(client, ttl_s, Ending::BeforeExpiry) => session?,
         ended = &mut running => return Ok(Some(ended)),
     };
-    let (place, lost) = (when(Vec::new(), [put(key, value, session.lease)], None), async {
+    let place = when(Vec::new(), [put(key, value, session.lease)], None);
+    let lost = async {
         tokio::select! {
             _ = session.lost() => {}
             () = gone(client, key, None) => {}
         }
-    });
+    };
     let ended = tokio::select! {
         ended = &mut running => Ok(Some(ended)),
         lost = async { client.txn(&place).await.map(drop)?; lost.await; Ok(None) } => lost,

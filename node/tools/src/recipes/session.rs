@@ -53,7 +53,8 @@ impl Session {
             .await?
             .into_inner();
         let (sender, end) = watch::channel(None);
-        let (keeper, lease) = (client.clone(), granted.id);
+        let keeper = client.clone();
+        let lease = granted.id;
         let ttl = Duration::from_secs(granted.ttl.unsigned_abs());
         let keeping = tokio::task::spawn_local(async move {
             sender.send_replace(Some(keep(&keeper, lease, ttl, ending, asked).await));

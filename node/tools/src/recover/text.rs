@@ -97,14 +97,16 @@ impl Survey {
     /// The chosen survivor, and the writes that may be lost.
     pub fn explain(&self, survivors: &[Survivor], choice: &Choice) -> String {
         let chosen = &survivors[choice.position];
-        let (own_name, log) = (self.name_of(chosen.member), &self.stopped(chosen.member).report.log);
+        let own_name = self.name_of(chosen.member);
+        let log = &self.stopped(chosen.member).report.log;
         let is_best = !choice.objections.iter().any(|reason| matches!(reason, Objection::Older { .. }));
         let title = if is_best { "Best survivor" } else { "Chosen survivor" };
         let LogId { index, term } = chosen.log_end;
         let mut text = format!("\n{title}: {own_name}. Its log ends at entry {index} of term {term}.");
         let others = survivors.iter().filter(|survivor| survivor.member != chosen.member);
         for other in others {
-            let (name, LogId { index, term }) = (self.name_of(other.member), other.log_end);
+            let name = self.name_of(other.member);
+            let LogId { index, term } = other.log_end;
             let _ = write!(text, " The log of {name} ends at entry {index} of term {term}.");
         }
         if survivors.len() > 1 {
@@ -174,7 +176,8 @@ impl Survey {
 
     /// The steps after the data was changed.
     pub fn remaining_steps(&self, member: MemberId) -> String {
-        let (others, last_steps) = (self.names_of_others(member), self.last_steps(member, 2));
+        let others = self.names_of_others(member);
+        let last_steps = self.last_steps(member, 2);
         format!("\nNext steps:\n1. Never start {others} again with their old data.\n{last_steps}")
     }
 

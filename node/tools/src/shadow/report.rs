@@ -89,7 +89,8 @@ impl Report {
 
     /// An unknown figure is left out, because a zero would look like a measurement.
     pub fn metrics(&self) -> Result<String, fmt::Error> {
-        let (mut registry, run) = (Registry::default(), self.record.run.as_ref());
+        let mut registry = Registry::default();
+        let run = self.record.run.as_ref();
         let named = |name| format!("quorate_shadow_{name}");
         let compared = run.filter(|run| run.comparisons > 0);
         for (name, help, value) in [

@@ -75,10 +75,12 @@ pub async fn run(connection: &Connection, options: &Options) -> Result<()> {
 
 /// Returns the version of the server's storage, if there is one.
 async fn write(connection: &Connection, options: &Options, path: &Path) -> Result<String> {
-    let (release, [.., newest]) = (options.etcd_version.as_deref(), RELEASES);
+    let release = options.etcd_version.as_deref();
+    let [.., newest] = RELEASES;
     let versions = Versions::of_release(release.unwrap_or(newest)).context("unknown release of etcd")?;
     if let Some(root) = &options.data_dir {
-        let (wal, encryption_key_file) = (options.wal_dir.as_deref(), options.encryption_key_file.as_deref());
+        let wal = options.wal_dir.as_deref();
+        let encryption_key_file = options.encryption_key_file.as_deref();
         let exported = export(&Source { root, wal, encryption_key_file }, versions, options.salvage, path)?;
         for key in &exported.lost_keys {
             print_line(format_args!("Lost key: {}", key.escape_ascii()))?;
@@ -121,7 +123,8 @@ pub async fn receive(
     progress: &dyn Fn(u64, u64),
 ) -> Result<String> {
     let failed = quorate_node::storage::error::failed("write", path);
-    let (mut file, mut written) = (fs::File::create(path).map_err(failed)?, 0);
+    let mut file = fs::File::create(path).map_err(failed)?;
+    let mut written = 0;
     let write = async |plain: &[u8]| {
         let sealed = key.as_ref().map(|key| sealed_file::seal(key, written, plain));
         written += plain.len() as u64;
@@ -149,7 +152,9 @@ pub async fn stream(
         Ok::<_, Status>(MaintenanceClient::new(channel).snapshot(request).await?.into_inner())
     };
     let mut messages = client.ask_member(member, request).await?;
-    let (mut digest, mut tail, mut version) = (digest::Context::new(&SHA256), Vec::new(), String::new());
+    let mut digest = digest::Context::new(&SHA256);
+    let mut tail = Vec::new();
+    let mut version = String::new();
     let mut received = 0;
     while let Some(message) = messages.message().await? {
         received += message.blob.len() as u64;

@@ -104,8 +104,10 @@ impl Span {
 fn spans(history: &History) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
     for snapshot in &history.snapshots {
-        let (base, (last, end)) = (snapshot.base, history.reach(snapshot));
-        let (lineage, verified) = (history.folder.lineage, history.verified(snapshot));
+        let base = snapshot.base;
+        let (last, end) = history.reach(snapshot);
+        let lineage = history.folder.lineage;
+        let verified = history.verified(snapshot);
         let span = Span { lineage, first: base.first(), last, begin: base.time, end, snapshots: 1, verified };
         match spans.last_mut().filter(|last| span.first <= last.last.next()) {
             Some(last) => last.join(&span),

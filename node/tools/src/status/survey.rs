@@ -35,7 +35,8 @@ pub(super) async fn ask(connection: &Connection, client: &Client) -> Result<Over
     let leader = leader.map(|answer| answer.leader);
     let commit_index = leader.and_then(|id| answers.get(&id)).map(|answer| answer.raft_index);
     let members = list.members.into_iter().map(|member| {
-        let (id, answer) = (format!("{:x}", member.id), answers.get(&member.id));
+        let id = format!("{:x}", member.id);
+        let answer = answers.get(&member.id);
         Member {
             name: if member.name.is_empty() { id.clone() } else { member.name },
             id,
@@ -71,7 +72,8 @@ async fn ask_all<T>(
         .members()
         .iter()
         .map(|(_, channel)| timeout(SURVEY_TIMEOUT, client.ask_member(channel, &request)));
-    let (mut answers, mut reasons) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut reasons = Vec::new();
     for (result, (address, _)) in join_all(asked).await.into_iter().zip(client.members()) {
         match result {
             Ok(Ok(answer)) => answers.push(answer),

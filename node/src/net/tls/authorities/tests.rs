@@ -55,7 +55,8 @@ impl Authority {
         const ALGORITHM: [u8; 10] = [0x06, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
         let own = self.certificate();
         let (_, issuer) = parse_x509_certificate(&own).unwrap();
-        let (name, algorithm) = (issuer.subject().as_raw(), der(0x30, &[&ALGORITHM]));
+        let name = issuer.subject().as_raw();
+        let algorithm = der(0x30, &[&ALGORITHM]);
         let validity = der(0x30, &[&der(0x17, &[from.as_bytes()]), &der(0x17, &[to.as_bytes()])]);
         let signed = der(0x30, &[&der(2, &[&[7]]), &algorithm, name, &validity, name, key]);
         let signature = self.key.sign(&signed).unwrap();
@@ -101,10 +102,11 @@ async fn verdicts(client: &TlsSettings, member: &TlsSettings) -> [Result<(), Str
     let mut verdicts = Vec::new();
     for version in [TlsVersion::Tls12, TlsVersion::Tls13] {
         let protocol = Protocol { versions: version..=version, ..Protocol::default() };
-        let (connector, acceptor) =
-            (Connector::new(&TlsSettings { protocol, ..client.clone() }), Acceptor::new(member));
+        let connector = Connector::new(&TlsSettings { protocol, ..client.clone() });
+        let acceptor = Acceptor::new(member);
         let (near, far) = duplex(1 << 16);
-        let (connector, acceptor) = (connector.unwrap(), acceptor.unwrap());
+        let connector = connector.unwrap();
+        let acceptor = acceptor.unwrap();
         let (connected, accepted) = tokio::join!(connector.connect("localhost", near), acceptor.accept(far));
         verdicts.push(accepted.and(connected.map(drop)).map_err(|error| error.to_string()));
     }
@@ -113,9 +115,12 @@ async fn verdicts(client: &TlsSettings, member: &TlsSettings) -> [Result<(), Str
 
 #[tokio::test]
 async fn certificates_of_openssl_are_accepted_if_valid() {
-    let (authority, impostor, folder) = (Authority::new(), Authority::new(), tempfile::tempdir().unwrap());
-    let (ca, key, other_key) =
-        (authority.certificate(), rcgen::KeyPair::generate().unwrap(), rcgen::KeyPair::generate().unwrap());
+    let authority = Authority::new();
+    let impostor = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
+    let ca = authority.certificate();
+    let key = rcgen::KeyPair::generate().unwrap();
+    let other_key = rcgen::KeyPair::generate().unwrap();
     let marked = |params: &mut CertificateParams| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let shown = |name: &str, certificate: &[u8]| settings(folder.path(), name, certificate, &key, &[&ca]);
     let member = settings(folder.path(), "member", &authority.sign(&other_key, marked), &other_key, &[&ca]);
@@ -131,7 +136,8 @@ async fn certificates_of_openssl_are_accepted_if_valid() {
     };
     let long_ago = |params: &mut CertificateParams| {
         marked(params);
-        (params.not_before, params.not_after) = (date_time_ymd(2001, 1, 1), date_time_ymd(2002, 1, 1));
+        params.not_before = date_time_ymd(2001, 1, 1);
+        params.not_after = date_time_ymd(2002, 1, 1);
     };
     for (name, certificate, expected) in [
         ("forged-1", impostor.sign_version_1(&key, NOW), "certificate signed by unknown authority"),
@@ -160,9 +166,11 @@ async fn a_certificate_in_the_trusted_file_is_accepted() {
 
 #[tokio::test]
 async fn a_version_1_certificate_requires_its_private_key() {
-    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
-    let (ca, key, other_key) =
-        (authority.certificate(), rcgen::KeyPair::generate().unwrap(), rcgen::KeyPair::generate().unwrap());
+    let authority = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
+    let ca = authority.certificate();
+    let key = rcgen::KeyPair::generate().unwrap();
+    let other_key = rcgen::KeyPair::generate().unwrap();
     let member =
         Acceptor::new(&settings(folder.path(), "member", &authority.sign(&key, |_| {}), &key, &[&ca]))
             .unwrap();
@@ -190,7 +198,8 @@ async fn a_version_1_certificate_requires_its_private_key() {
 
 #[test]
 fn a_revoked_version_1_certificate_is_rejected() {
-    let (authority, key) = (Authority::new(), rcgen::KeyPair::generate().unwrap());
+    let authority = Authority::new();
+    let key = rcgen::KeyPair::generate().unwrap();
     let certificate: CertificateDer<'_> = authority.sign_version_1(&key, NOW).into();
     let ca = authority.certificate();
     let issuer = parse_x509_certificate(&ca).unwrap().1.subject().as_raw().to_vec();

@@ -75,8 +75,8 @@ impl Member {
     /// Writes one file with puts to random keys among `keys`.
     fn write_file(&mut self, keys: u32) {
         for _ in 0..FILE_PUTS {
-            let (key, mut value) =
-                (Bytes::from(format!("k{}", self.random.next_u32() % keys)), vec![0; VALUE_BYTES]);
+            let key = Bytes::from(format!("k{}", self.random.next_u32() % keys));
+            let mut value = vec![0; VALUE_BYTES];
             self.random.fill_bytes(&mut value);
             self.values.insert(key.clone(), value.clone().into());
             self.apply(&Command::Put(Put { key, value: value.into(), ..Put::default() }));
@@ -144,7 +144,8 @@ fn files_stay_few_and_small_through_compactions_and_restarts() {
         member.check();
     }
     member.wait_until(|member| member.writer.is_idle());
-    let (files, live_bytes) = (Files::list(&member.writer.store.keyspaces), 200 * VALUE_BYTES as u64);
+    let files = Files::list(&member.writer.store.keyspaces);
+    let live_bytes = 200 * VALUE_BYTES as u64;
     assert!(member.disk_bytes() < 5 * live_bytes / 2, "{} bytes for {live_bytes}", member.disk_bytes());
     assert!(files.parts.len() < 25 && files.index_log.len() < 10 && files.replaced.is_empty());
     member.reopen().check();
@@ -156,7 +157,8 @@ fn a_reader_keeps_its_files_and_never_deletes_them() {
     let mut member = Member::open(directory.path());
     (0..8).for_each(|_| member.write_file(1));
     member.tend();
-    let (view, before) = (member.machine.view(), member.disk_bytes());
+    let view = member.machine.view();
+    let before = member.disk_bytes();
     member.compact();
     member.wait_until(|member| Files::list(&member.writer.store.keyspaces).parts.len() == 1);
     assert_eq!(view.events(Revision(1), usize::MAX, usize::MAX).unwrap().len(), 8 * FILE_PUTS as usize);
@@ -194,7 +196,8 @@ fn a_failed_copy_leaves_no_file_and_is_repeated_later() {
     let mut member = Member::open(directory.path());
     [4, 1, 1].into_iter().for_each(|keys| member.write_file(keys));
     let keyspaces = Arc::clone(&member.writer.store.keyspaces);
-    let (table, aside) = (keyspaces.revisions.path().join("tables/0"), directory.path().join("aside"));
+    let table = keyspaces.revisions.path().join("tables/0");
+    let aside = directory.path().join("aside");
     let copies_after_cleaning = |member: &mut Member| {
         member.compact();
         member.wait_until(|member| member.writer.is_idle());
@@ -286,7 +289,8 @@ fn no_file_has_a_compacted_value_after_a_defragmentation() {
     let directory = tempfile::tempdir().unwrap();
     let (mut member, [secret, _]) = Member::with_garbage(directory.path());
     assert_eq!(places(directory.path(), &secret).len(), 2, "a table and the journal");
-    let (old_reader, (done, mut result)) = (member.machine.view(), tokio::sync::oneshot::channel());
+    let old_reader = member.machine.view();
+    let (done, mut result) = tokio::sync::oneshot::channel();
     member.writer.defragment(member.machine.thorough_cleaning().unwrap(), done).unwrap();
     member.wait_until(|member| {
         !Files::list(&member.writer.store.keyspaces).parts.iter().all(|of| of.number.is_none())
