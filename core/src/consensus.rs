@@ -106,7 +106,7 @@ use self::{
     membership::Membership,
     proposal::{Content, PENDING_TIMEOUTS_MAX, Proposals},
     read_index::Reads,
-    shared::{Health, Preference, Shared},
+    shared::{Announced, Health, Preference, Shared},
 };
 use crate::kv::lease::LeaseClockCounts;
 use crate::types::{
@@ -225,7 +225,7 @@ impl Consensus {
             reads: Reads::default(),
             preference: Preference::default(),
             health: Health::default(),
-            announced: (term, Role::Follower, None),
+            announced: Announced { term, role: Role::Follower, leader: None },
             leader_changes: 0,
             led: LeaderCounts::default(),
             has_no_state: false,

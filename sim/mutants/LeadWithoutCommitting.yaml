@@ -1,5 +1,5 @@
 harm: A leader keeps the lead although only its heartbeats reach the other members.
 changes:
   - file: core/src/consensus/trouble.rs
-    old: '!shared.is_recent(self.stored.1)'
+    old: '!shared.is_recent(self.stored.at)'
     new: 'false'

@@ -109,7 +109,7 @@ impl EtcdLog {
                 break;
             }
             self.emptied = oldest.id.index;
-            self.kept_bytes = self.kept_bytes - oldest.data.len();
+            self.kept_bytes -= oldest.data.len();
             empty(oldest);
         }
         Ok(())

@@ -6,7 +6,7 @@ use super::{
     quorum,
     read_index::Rounds,
     replication::Progress,
-    shared::Shared,
+    shared::{Milestone, Shared},
 };
 use crate::types::{LogIndex, MemberId, Monotonic};
 use alloc::{
@@ -33,7 +33,7 @@ pub(super) struct Leader {
     /// The first entry of this term.
     pub(super) term_start: LogIndex,
     /// The last entry that a quorum has stored, and when the quorum last made progress or had the whole log.
-    pub(super) stored: (LogIndex, Monotonic),
+    pub(super) stored: Milestone,
     /// Trouble that only this leader has, and since when.
     pub(super) trouble: Option<(Trouble, Monotonic)>,
     /// How often the wait before a transfer because of trouble has doubled.
@@ -55,7 +55,7 @@ pub(super) struct Standing {
     pub(super) fitness: Fitness,
     pub(super) reported: Monotonic,
     /// An end of the leader's log and its time. It advances once the member has this entry.
-    pub(super) goal: (LogIndex, Monotonic),
+    pub(super) goal: Milestone,
     pub(super) healthy_since: Option<Monotonic>,
 }
 
@@ -77,7 +77,7 @@ impl Leader {
             transfer: None,
             heartbeat_at: now + shared.settings.heartbeat_interval,
             term_start,
-            stored: (LogIndex(0), now),
+            stored: Milestone { index: LogIndex(0), at: now },
             trouble: None,
             doublings: 0,
         };

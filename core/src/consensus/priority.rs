@@ -8,7 +8,7 @@
 use super::{
     Consensus, ConsensusEffect, Fitness, RaftMessage, Room,
     leader::{Leader, Standing},
-    shared::Shared,
+    shared::{Milestone, Shared},
 };
 use crate::types::{MemberId, Monotonic};
 use alloc::vec::Vec;
@@ -132,15 +132,15 @@ impl Leader {
         let voters = &shared.configuration().voters;
         let reached: Vec<MemberId> = voters.iter().copied().filter(|id| self.hears(*id, shared)).collect();
         for (id, standing) in &mut self.standings {
-            if self.peers.get(id).is_some_and(|peer| peer.matched >= standing.goal.0) {
-                standing.goal = (shared.log.last().index, shared.now);
+            if self.peers.get(id).is_some_and(|peer| peer.matched >= standing.goal.index) {
+                standing.goal = Milestone { index: shared.log.last().index, at: shared.now };
             }
             let is_healthy = self.transfer.is_none()
                 && voters.contains(id)
                 && standing.fitness.should_lead()
                 && reached.iter().all(|other| other == id || standing.fitness.reaches.contains(other))
                 && shared.is_recent(standing.reported)
-                && shared.is_recent(standing.goal.1);
+                && shared.is_recent(standing.goal.at);
             standing.healthy_since = is_healthy.then_some(standing.healthy_since.unwrap_or(shared.now));
         }
     }
@@ -157,7 +157,7 @@ impl Leader {
         let (rank, keeps_up) = match self.standings.get(&member) {
             None => ((true, true, DEFAULT_PRIORITY), peer.next > shared.commit && !peer.is_probing()),
             Some(Standing { fitness, goal, .. }) => {
-                ((fitness.is_able, fitness.should_lead(), fitness.priority), shared.is_recent(goal.1))
+                ((fitness.is_able, fitness.should_lead(), fitness.priority), shared.is_recent(goal.at))
             }
         };
         (keeps_up && self.hears(member, shared)).then_some(rank)
@@ -173,7 +173,7 @@ impl Consensus {
     pub(super) fn on_fitness(&mut self, from: MemberId, fitness: Fitness) {
         let Some((leader, shared)) = self.leading() else { return };
         let earlier = leader.standings.get(&from);
-        let goal = earlier.map_or((shared.log.last().index, shared.now), |of| of.goal);
+        let goal = earlier.map_or(Milestone { index: shared.log.last().index, at: shared.now }, |of| of.goal);
         let healthy_since = earlier
             .filter(|of| of.fitness.priority == fitness.priority && shared.is_recent(of.reported))
             .and_then(|of| of.healthy_since.filter(|_| fitness.should_lead()));

@@ -62,13 +62,28 @@ pub(super) struct Shared {
     pub(super) reads: Reads,
     pub(super) preference: Preference,
     pub(super) health: Health,
-    pub(super) announced: (Term, Role, Option<MemberId>),
+    pub(super) announced: Announced,
     pub(super) leader_changes: u64,
     pub(super) led: LeaderCounts,
     /// The state, and with it the list of members, is lost. Votes cannot be counted until this member has
     /// received another state.
     pub(super) has_no_state: bool,
     pub(super) log_check: LogCheck,
+}
+
+/// The content of the last `RoleChanged`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Announced {
+    pub(super) term: Term,
+    pub(super) role: Role,
+    pub(super) leader: Option<MemberId>,
+}
+
+/// An entry and the time at which it was noted, to measure how long progress takes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Milestone {
+    pub(super) index: LogIndex,
+    pub(super) at: Monotonic,
 }
 
 /// The newest acknowledgement due, gathered over one flush.
@@ -96,7 +111,7 @@ pub(super) struct Preference {
 pub(super) struct Health {
     pub(super) room: Room,
     /// A delivered entry and its time. It advances once this entry is applied.
-    pub(super) apply_goal: (LogIndex, Monotonic),
+    pub(super) apply_goal: Milestone,
     pub(super) cannot_commit_until: Monotonic,
 }
 
@@ -195,11 +210,11 @@ impl Shared {
     }
 
     pub(super) fn announce(&mut self, role: Role, out: &mut Vec<ConsensusEffect>) {
-        let present = (self.term, role, self.leader);
+        let present = Announced { term: self.term, role, leader: self.leader };
         if present == self.announced {
             return;
         }
-        if self.leader.is_some() && self.leader != self.announced.2 {
+        if self.leader.is_some() && self.leader != self.announced.leader {
             self.leader_changes += 1;
         }
         self.announced = present;

@@ -2,8 +2,11 @@
 //! members share, such as a command that takes seconds to apply, causes no election.
 
 use super::{
-    Consensus, ConsensusEffect, Room, Trouble, leader::Leader, proposal::PENDING_TIMEOUTS_MAX, quorum,
-    shared::Shared,
+    Consensus, ConsensusEffect, Room, Trouble,
+    leader::Leader,
+    proposal::PENDING_TIMEOUTS_MAX,
+    quorum,
+    shared::{Milestone, Shared},
 };
 use crate::types::MemberId;
 use alloc::vec::Vec;
@@ -22,13 +25,13 @@ const REMEMBER_TIMEOUTS: u32 = 60;
 impl Shared {
     /// How long a committed entry has been waiting to be applied.
     pub(super) fn apply_lag(&self) -> Duration {
-        let (index, since) = self.health.apply_goal;
-        if self.applied < index { self.now.since(since) } else { Duration::ZERO }
+        let Milestone { index, at } = self.health.apply_goal;
+        if self.applied < index { self.now.since(at) } else { Duration::ZERO }
     }
 
     pub(super) fn advance_apply_goal(&mut self) {
-        if self.applied >= self.health.apply_goal.0 {
-            self.health.apply_goal = (self.delivered, self.now);
+        if self.applied >= self.health.apply_goal.index {
+            self.health.apply_goal = Milestone { index: self.delivered, at: self.now };
         }
     }
 
@@ -58,8 +61,8 @@ impl Leader {
     pub(super) fn check_trouble(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) -> bool {
         let now = shared.now;
         let stored = self.matched_by(shared.configuration(), shared);
-        if stored != self.stored.0 || stored == shared.log.last().index {
-            self.stored = (stored, now);
+        if stored != self.stored.index || stored == shared.log.last().index {
+            self.stored = Milestone { index: stored, at: now };
         }
         if shared.health.room > Room::Low && shared.apply_lag() < shared.lag_max() {
             self.doublings = 0;
@@ -89,7 +92,7 @@ impl Leader {
     fn own_trouble(&self, shared: &Shared) -> Option<Trouble> {
         let is_able =
             |id| self.hears(id, shared) && self.standings.get(&id).is_none_or(|of| of.fitness.is_able);
-        if !shared.is_recent(self.stored.1) && quorum::reached(shared.configuration(), is_able) {
+        if !shared.is_recent(self.stored.at) && quorum::reached(shared.configuration(), is_able) {
             return Some(Trouble::CommitStalls);
         }
         let successor = self.successor(shared).filter(|id| self.hears(*id, shared))?;

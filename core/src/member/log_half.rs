@@ -576,11 +576,13 @@ impl LogHalf {
     /// Reports how far the log is durable. The index can go down: a truncation removes entries, and their
     /// replacements come in a later write.
     fn report_durable(&mut self, out: &mut Vec<LogEffect>) {
-        let durable = (self.consensus.status().durable, self.durable);
+        let log = self.consensus.status().durable;
+        let write = self.durable;
+        let durable = (log, write);
         if durable != self.reported_durable {
             self.reported_durable = durable;
-            out.push(LogEffect::State(ToStateHalf::Durable { log: durable.0, write: durable.1 }));
-            if self.fresh_to.take_if(|end| *end < durable.0).is_some() {
+            out.push(LogEffect::State(ToStateHalf::Durable { log, write }));
+            if self.fresh_to.take_if(|end| *end < log).is_some() {
                 out.push(LogEffect::Event(MemberEvent::NoLongerFresh));
             }
         }

@@ -33,11 +33,24 @@ const BLOCK: usize = 4 << 10;
 /// The offset of the first record in a segment. The bytes before it are the two copies of the preamble.
 pub const RECORDS_START: usize = BLOCK + SECTOR;
 pub(super) const HEADER: usize = 48;
-/// The offset of the version in a header.
+// The offsets of the fields in a header. Its own checksum is at offset 0, and covers all of them.
+const BODY_CHECKSUM_AT: usize = 4;
+const LENGTH_AT: usize = 8;
 const VERSION_AT: usize = 12;
+const SEGMENT_AT: usize = 16;
+const SEED_AT: usize = 24;
+const SYNCED_SEGMENT_AT: usize = 32;
+const SYNCED_OFFSET_AT: usize = 40;
+
 const ALIGNMENT: usize = 8;
 const MAGIC: [u8; 8] = *b"QUORWAL\n";
 const PREAMBLE: usize = 36;
+// The offsets of the fields in a preamble.
+const PREAMBLE_VERSION_AT: usize = 8;
+const PREAMBLE_LENGTH_AT: usize = 12;
+const PREAMBLE_SEGMENT_AT: usize = 16;
+const PREAMBLE_SEED_AT: usize = 24;
+const PREAMBLE_CHECKSUM_AT: usize = 32;
 
 /// A position in the log. Segment ids only grow, so positions are ordered like their writes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -143,7 +156,7 @@ pub fn is_blank(segment: SegmentId, front: &[u8]) -> bool {
 /// The segment that the preamble of a file names. The file may have another name.
 pub(super) fn written_as(front: &[u8]) -> Option<SegmentId> {
     [0, BLOCK].into_iter().find_map(|at| {
-        let segment = SegmentId(u64_at(front.get(at..at + PREAMBLE)?, 16));
+        let segment = SegmentId(u64_at(front.get(at..at + PREAMBLE)?, PREAMBLE_SEGMENT_AT));
         matches!(read_copy(segment, front, at), PreambleCopy::Own { .. }).then_some(segment)
     })
 }
@@ -167,10 +180,17 @@ fn read_copy(segment: SegmentId, bytes: &[u8], at: usize) -> PreambleCopy {
     if !copy.starts_with(&MAGIC) {
         return PreambleCopy::Foreign;
     }
-    let tag = SegmentTag { segment: SegmentId(u64_at(copy, 16)), seed: u64_at(copy, 24) };
-    let whole = crc32c_append(0, &copy[..PREAMBLE - 4]) == u32_at(copy, PREAMBLE - 4);
+    let tag = SegmentTag {
+        segment: SegmentId(u64_at(copy, PREAMBLE_SEGMENT_AT)),
+        seed: u64_at(copy, PREAMBLE_SEED_AT),
+    };
+    let whole = crc32c_append(0, &copy[..PREAMBLE_CHECKSUM_AT]) == u32_at(copy, PREAMBLE_CHECKSUM_AT);
     if whole && tag.segment == segment {
-        PreambleCopy::Own { tag, file_bytes: u32_at(copy, 12), version: copy[8] }
+        PreambleCopy::Own {
+            tag,
+            file_bytes: u32_at(copy, PREAMBLE_LENGTH_AT),
+            version: copy[PREAMBLE_VERSION_AT],
+        }
     } else {
         PreambleCopy::Blank
     }
@@ -198,10 +218,10 @@ pub(super) fn encode(
     out.resize(start + HEADER, 0);
     let header = &mut out[start..];
     header[VERSION_AT] = if cipher.is_some() { ENCRYPTED } else { PLAIN };
-    header[16..24].copy_from_slice(&tag.segment.0.to_le_bytes());
-    header[24..32].copy_from_slice(&tag.seed.to_le_bytes());
-    header[32..40].copy_from_slice(&synced_through.segment.0.to_le_bytes());
-    header[40..48].copy_from_slice(&synced_through.offset.to_le_bytes());
+    header[SEGMENT_AT..SEED_AT].copy_from_slice(&tag.segment.0.to_le_bytes());
+    header[SEED_AT..SYNCED_SEGMENT_AT].copy_from_slice(&tag.seed.to_le_bytes());
+    header[SYNCED_SEGMENT_AT..SYNCED_OFFSET_AT].copy_from_slice(&synced_through.segment.0.to_le_bytes());
+    header[SYNCED_OFFSET_AT..HEADER].copy_from_slice(&synced_through.offset.to_le_bytes());
     crate::storage::codec::append_body(record, out);
     if let Some(cipher) = cipher {
         cipher.seal(&place(&out[start..], offset), out, start + HEADER);
@@ -212,22 +232,27 @@ pub(super) fn encode(
     let (header_seed, body_seed) = halves(tag.seed);
     let body_checksum = crc32c_append(body_seed, &out[start + HEADER..]);
     let header = &mut out[start..start + HEADER];
-    header[4..8].copy_from_slice(&body_checksum.to_le_bytes());
-    header[8..12].copy_from_slice(&length.to_le_bytes());
-    let checksum = crc32c_append(header_seed, &header[4..]);
-    header[..4].copy_from_slice(&checksum.to_le_bytes());
+    header[BODY_CHECKSUM_AT..LENGTH_AT].copy_from_slice(&body_checksum.to_le_bytes());
+    header[LENGTH_AT..VERSION_AT].copy_from_slice(&length.to_le_bytes());
+    let checksum = crc32c_append(header_seed, &header[BODY_CHECKSUM_AT..]);
+    header[..BODY_CHECKSUM_AT].copy_from_slice(&checksum.to_le_bytes());
 }
 
 /// The header at the beginning of `bytes`, if its checksum is correct.
 pub(super) fn read_header(bytes: &[u8]) -> Option<RecordHeader> {
     let bytes = bytes.get(..HEADER)?;
-    let tag = SegmentTag { segment: SegmentId(u64_at(bytes, 16)), seed: u64_at(bytes, 24) };
-    (crc32c_append(halves(tag.seed).0, &bytes[4..]) == u32_at(bytes, 0)).then(|| RecordHeader {
-        tag,
-        version: bytes[VERSION_AT],
-        length: u32_at(bytes, 8),
-        synced_through: LogPosition { segment: SegmentId(u64_at(bytes, 32)), offset: u64_at(bytes, 40) },
-        body_checksum: u32_at(bytes, 4),
+    let tag = SegmentTag { segment: SegmentId(u64_at(bytes, SEGMENT_AT)), seed: u64_at(bytes, SEED_AT) };
+    (crc32c_append(halves(tag.seed).0, &bytes[BODY_CHECKSUM_AT..]) == u32_at(bytes, 0)).then(|| {
+        RecordHeader {
+            tag,
+            version: bytes[VERSION_AT],
+            length: u32_at(bytes, LENGTH_AT),
+            synced_through: LogPosition {
+                segment: SegmentId(u64_at(bytes, SYNCED_SEGMENT_AT)),
+                offset: u64_at(bytes, SYNCED_OFFSET_AT),
+            },
+            body_checksum: u32_at(bytes, BODY_CHECKSUM_AT),
+        }
     })
 }
 
@@ -303,7 +328,7 @@ pub(super) fn scan(bytes: &[u8], tag: SegmentTag, from: u64) -> Option<LogPositi
     let last = bytes.len().checked_sub(HEADER)?;
     (from..=last)
         .step_by(ALIGNMENT)
-        .filter(|at| bytes[at + 16..at + 32] == wanted)
+        .filter(|at| bytes[at + SEGMENT_AT..at + SYNCED_SEGMENT_AT] == wanted)
         .filter_map(|at| read_header(&bytes[at..]))
         .map(|header| header.synced_through)
         .max()
@@ -315,7 +340,7 @@ pub(super) fn holds_mark(bytes: &[u8]) -> bool {
     let Some(last) = bytes.len().checked_sub(HEADER) else { return false };
     (0..=last)
         .step_by(ALIGNMENT)
-        .filter(|at| bytes[at + 12] != 0 && bytes[at + 13..at + 16] == [0; 3])
+        .filter(|at| bytes[at + VERSION_AT] != 0 && bytes[at + VERSION_AT + 1..at + SEGMENT_AT] == [0; 3])
         .filter_map(|at| read_header(&bytes[at..]))
         .any(|header| header.synced_through > LogPosition::default())
 }

@@ -349,10 +349,11 @@ impl<H: History> WatchHub<H> {
 
     /// Adds a watch without a group to the group that reads its next revision.
     fn assign_group(&mut self, member: WatcherId, next_revision: Revision) {
+        let (stream_id, watch) = member;
         let watcher = self
             .streams
-            .get_mut(&member.0)
-            .and_then(|stream| stream.watches.get_mut(&member.1))
+            .get_mut(&stream_id)
+            .and_then(|stream| stream.watches.get_mut(&watch))
             .expect("a known watch");
         if next_revision > self.synced.cursor {
             watcher.sync_state = SyncState::Synced;
@@ -375,13 +376,14 @@ impl<H: History> WatchHub<H> {
 
     /// Removes a watch. Returns `false` if it does not exist.
     fn remove(&mut self, member: WatcherId) -> bool {
-        let Some(stream) = self.streams.get_mut(&member.0) else { return false };
-        let Some(watcher) = stream.watches.remove(&member.1) else { return false };
+        let (stream_id, watch) = member;
+        let Some(stream) = self.streams.get_mut(&stream_id) else { return false };
+        let Some(watcher) = stream.watches.remove(&watch) else { return false };
         self.watches -= 1;
         self.long_key_bytes -= watcher.interest.keys.long_bytes();
         match watcher.sync_state {
             SyncState::Synced => self.synced.remove(&watcher.interest, member),
-            SyncState::Victim => drop(stream.victims.remove(&member.1)),
+            SyncState::Victim => drop(stream.victims.remove(&watch)),
             SyncState::Unsynced(id) => {
                 let group = self.unsynced.get_mut(&id).expect("the group of a watch");
                 group.remove(&watcher.interest, member);
@@ -528,16 +530,17 @@ impl<H: History> WatchHub<H> {
                 continue;
             }
             group.remove(&interest, member);
-            let stream = self.streams.get_mut(&member.0).expect("the stream of a member");
+            let (stream_id, watch) = member;
+            let stream = self.streams.get_mut(&stream_id).expect("the stream of a member");
             if stream.is_full(&self.limits, out.undrained) {
-                stream.add_victim(member.1, next_revision);
+                stream.add_victim(watch, next_revision);
             } else {
                 // The client must learn of the gap, so that it reads the current state again. Continuing
                 // after the compaction would leave it with stale keys.
-                stream.watches.remove(&member.1);
+                stream.watches.remove(&watch);
                 self.watches -= 1;
                 self.long_key_bytes -= interest.keys.long_bytes();
-                stream.emit(member.0, compacted(member.1, compact_revision), out);
+                stream.emit(stream_id, compacted(watch, compact_revision), out);
             }
         }
         // The remaining watches need no revision before the compact revision.
@@ -601,7 +604,8 @@ impl<H: History> WatchHub<H> {
                 let chunks = shared.entry(first).or_insert_with(|| {
                     Self::chunks(&set.places[first..], set.needs.prev_kv, events, (&current, &previous), most)
                 });
-                let stream = self.streams.get_mut(&member.0).expect("the stream of a member");
+                let (stream_id, _) = member;
+                let stream = self.streams.get_mut(&stream_id).expect("the stream of a member");
                 if let Some(next_revision) =
                     stream.send_chunks(member, chunks, &self.limits, (through, store_revision), out)
                 {
@@ -642,9 +646,10 @@ impl<H: History> WatchHub<H> {
 
     fn add_victims(&mut self, group: &mut WatcherGroup, victims: Vec<(WatcherId, Revision)>) {
         for (member, next_revision) in victims {
-            let stream = self.streams.get_mut(&member.0).expect("the stream of a member");
-            group.remove(&stream.watches[&member.1].interest, member);
-            stream.add_victim(member.1, next_revision);
+            let (stream_id, watch) = member;
+            let stream = self.streams.get_mut(&stream_id).expect("the stream of a member");
+            group.remove(&stream.watches[&watch].interest, member);
+            stream.add_victim(watch, next_revision);
         }
     }
 
@@ -723,7 +728,9 @@ impl<H: History> WatchHub<H> {
 
     /// Checks that every watch is in exactly the group or state that it claims.
     fn check_sync_states(&self) {
-        let mut count = (0, 0, 0);
+        let mut synced_watches = 0;
+        let mut unsynced_watches = 0;
+        let mut victim_watches = 0;
         let mut long_key_bytes = 0;
         let mut ticks = 0;
         for (id, stream) in &self.streams {
@@ -736,14 +743,14 @@ impl<H: History> WatchHub<H> {
                 assert!(!(watcher.progress_notify && lacks_tick), "watch {watch} gets no progress");
                 long_key_bytes += watcher.interest.keys.long_bytes();
                 match watcher.sync_state {
-                    SyncState::Synced => count.0 += 1,
+                    SyncState::Synced => synced_watches += 1,
                     SyncState::Unsynced(id) => {
                         assert!(self.unsynced.contains_key(&id), "watch {watch} is in no group");
-                        count.1 += 1;
+                        unsynced_watches += 1;
                     }
                     SyncState::Victim => {
                         assert!(stream.victims.contains_key(watch), "victim {watch} has no revision");
-                        count.2 += 1;
+                        victim_watches += 1;
                     }
                 }
             }
@@ -753,12 +760,12 @@ impl<H: History> WatchHub<H> {
         let unsynced: usize = self.unsynced.values().map(WatcherGroup::len).sum();
         let victims: usize = self.streams.values().map(|stream| stream.victims.len()).sum();
         assert_eq!(
-            count,
+            (synced_watches, unsynced_watches, victim_watches),
             (self.synced.len(), unsynced, victims),
             "counts of synced watches, unsynced watches and victims"
         );
         assert!(self.unsynced.values().all(|group| !group.is_empty()), "an empty group");
-        assert_eq!(self.watches, count.0 + count.1 + count.2, "count of all watches");
+        assert_eq!(self.watches, synced_watches + unsynced_watches + victim_watches, "count of all watches");
         assert_eq!(
             self.undrained_bytes,
             self.streams.values().map(|stream| stream.undrained_bytes).sum(),
@@ -813,7 +820,8 @@ fn move_members(
 ) {
     for (member, interest, next_revision) in from.members() {
         into.add(&interest, member, next_revision);
-        let watcher = streams.get_mut(&member.0).and_then(|stream| stream.watches.get_mut(&member.1));
+        let (stream_id, watch) = member;
+        let watcher = streams.get_mut(&stream_id).and_then(|stream| stream.watches.get_mut(&watch));
         watcher.expect("a known watch").sync_state = sync_state;
     }
 }

@@ -40,11 +40,18 @@ pub(super) struct Stream {
     /// Watches in [`SyncState::Victim`], each with its next revision.
     pub victims: BTreeMap<WatchId, Revision>,
     pub undrained_bytes: usize,
-    /// Responses with rising revisions since the last drain, and the revision of the last one.
-    stalled: (usize, Revision),
+    stalled: Stall,
     /// When the next progress notification is due. `None` if no watch asked for any.
     pub tick: Option<Monotonic>,
     next_watch: WatchId,
+}
+
+/// The responses with rising revisions since a stream was last drained.
+#[derive(Debug, Default)]
+struct Stall {
+    responses: usize,
+    /// The revision of the last one.
+    revision: Revision,
 }
 
 /// Collects responses and counts the undrained bytes of all streams.
@@ -126,7 +133,7 @@ impl Stream {
     /// Subtracts bytes that the client received or that were dropped with the stream.
     pub fn drain(&mut self, bytes: usize, out: &mut Outlet<'_>) {
         let bytes = bytes.min(self.undrained_bytes);
-        self.stalled = Default::default();
+        self.stalled = Stall::default();
         self.undrained_bytes -= bytes;
         out.undrained.bytes -= bytes;
     }
@@ -135,7 +142,7 @@ impl Stream {
     pub fn is_full(&self, limits: &HubLimits, all: Undrained) -> bool {
         self.undrained_bytes > 0
             && (self.undrained_bytes >= all.stream_limit(limits)
-                || self.stalled.0 >= limits.stalled_responses)
+                || self.stalled.responses >= limits.stalled_responses)
     }
 
     /// Sends one watch's events until the stream is full. Returns the next revision of the watch if some are
@@ -206,8 +213,8 @@ impl Stream {
 
     fn note_events(&mut self, watch: WatchId, revision: Revision) {
         self.watches.get_mut(&watch).expect("a watch of this stream").is_idle = false;
-        if revision > self.stalled.1 {
-            self.stalled = (self.stalled.0 + 1, revision);
+        if revision > self.stalled.revision {
+            self.stalled = Stall { responses: self.stalled.responses + 1, revision };
         }
     }
 }

@@ -159,7 +159,7 @@ impl UnreadEvents {
                 return ControlFlow::Break(());
             }
             rest.first = after(event.id);
-            visited = visited + 1;
+            visited += 1;
             work_bytes += event.kv.plain_bytes() as u64;
             if interest.wants(&event) {
                 let previous = rest.has_previous.then(|| store.find_previous(&event)).flatten();

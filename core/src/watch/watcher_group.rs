@@ -357,7 +357,7 @@ pub(super) fn chunks(events: Vec<(Revision, WatchEvent)>, limits: ChunkLimits) -
             if count > 0 && bytes > limits.bytes {
                 break;
             }
-            count = count + revision.len();
+            count += revision.len();
             last = revision[0].0;
         }
         let events = rest.by_ref().take(count).map(|(_, event)| event).collect();

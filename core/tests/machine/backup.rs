@@ -199,8 +199,8 @@ fn a_restored_member_returns_the_saved_data() {
 
 #[test]
 fn users_roles_leases_and_alarms_are_restored() {
-    let (member, restored) =
-        (member(), restore(&save(&member().machine.view(), 1_000), &destination()).expect("a valid file"));
+    let restored = restore(&save(&member().machine.view(), 1_000), &destination()).expect("a valid file");
+    let member = member();
     let before = member.machine.view();
     let after = restored.view();
     assert_eq!(after.alarms(), before.alarms());

@@ -206,8 +206,8 @@ fn errors_and_flags_in_the_guide_to_limits_exist() {
         wrong.extend(spans(error).filter(|text| !code.contains(text)).map(str::to_owned));
         wrong.extend(values(limit).into_iter().filter(|value| !complete.contains(value.as_str())));
     }
-    let (flags, known) =
-        (spans(&page).filter(|span| span.starts_with("--")), document("docs/reference/flags.md"));
+    let flags = spans(&page).filter(|span| span.starts_with("--"));
+    let known = document("docs/reference/flags.md");
     wrong.extend(flags.filter(|flag| !known.contains(&format!("| `{flag}` |"))).map(str::to_owned));
     assert_none(wrong, "docs/guides/limits.md has texts, values or flags that no longer exist");
 }

@@ -239,7 +239,8 @@ impl Supervisor {
 
     /// Zero for one interval after the disk was nearly full, because a trial restore must not raise NOSPACE.
     fn verify_interval(&self, lacked_room: &mut Option<Instant>) -> Duration {
-        let (disk, interval) = (*self.shared.disk.borrow(), self.config.backup.backup_verify_interval);
+        let disk = *self.shared.disk.borrow();
+        let interval = self.config.backup.backup_verify_interval;
         if interval.is_zero() || disk.spare_bytes(self.backend.current().state_size()) >= MARGIN_BYTES {
             lacked_room.take_if(|since| since.elapsed() >= interval.max(PAUSE_MAX));
         } else if lacked_room.replace(Instant::now()).is_none() {

@@ -26,7 +26,8 @@ fn framed(message: &impl prost::Message) -> Vec<u8> {
 
 #[test]
 fn a_txn_with_every_kind_of_reply_equals_its_message() {
-    let (revision, inner) = (Revision(5), Some(ResponseHeader { revision: 5, ..ResponseHeader::default() }));
+    let revision = Revision(5);
+    let inner = Some(ResponseHeader { revision: 5, ..ResponseHeader::default() });
     let txn = |succeeded, responses| OpReply::Txn(TxnReply { revision, succeeded, responses });
     let ops = |ops: Vec<Response>| ops.into_iter().map(|op| pb::ResponseOp { response: Some(op) }).collect();
     for kvs in [vec![], vec![kv(0)], vec![kv(200), kv(20_000)]] {

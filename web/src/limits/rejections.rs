@@ -50,8 +50,8 @@ impl Rejections {
     pub fn add(&self, limit: Limit, client: Option<ClientId>) {
         counter(&self.rejected, limit).inc();
         let Some(client) = client else { return };
-        let (mut by_client, last) =
-            (self.by_client.lock().unwrap_or_else(PoisonError::into_inner), SystemTime::now());
+        let mut by_client = self.by_client.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = SystemTime::now();
         let count = by_client.remove(&(client, limit)).map_or(0, |before| before.count) + 1;
         if by_client.len() == REJECTED_CLIENTS_MAX
             && let Some((&oldest, _)) = by_client.iter().min_by_key(|(_, rejected)| rejected.last)

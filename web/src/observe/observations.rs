@@ -290,7 +290,7 @@ impl Observations {
         let mut recent = self.recent();
         match recent.slow_periods.back_mut().filter(|last| at_ms.abs_diff(last.at_ms) < SLOW_PERIOD_MS) {
             Some(TimedEvent { event: Event::SlowRequests { count, longest_ms }, .. }) => {
-                *count = *count + 1;
+                *count += 1;
                 *longest_ms = took_ms.max(*longest_ms);
             }
             _ => {

@@ -101,8 +101,8 @@ pub(super) async fn ranked<R: StateReader>(
             };
             let key =
                 Ranked { id: version.id, number, field_bytes: of.field_bytes(&key) }.load(of, meter).await?;
-            bytes = bytes + KEY_BYTES + key.1.len() as u64;
-            left = left - 1;
+            bytes += KEY_BYTES + key.1.len() as u64;
+            left -= 1;
             run.push(key);
         }
         run.sort_by(|a, b| compare(of.request, a, b));

@@ -1,6 +1,7 @@
 //! Compares the log with a slow, obvious model over random incarnations and crashes.
 
 use super::*;
+use crate::wal::record::SECTOR;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 
@@ -53,8 +54,10 @@ impl Model {
 
     fn matches(&self, recovered: &Recovered) -> bool {
         let Some(held) = self.through(recovered.base.index) else { return false };
-        (self.incarnation.next(), self.term, self.vote, self.commit)
-            == (recovered.incarnation, recovered.term, recovered.vote, recovered.commit)
+        self.incarnation.next() == recovered.incarnation
+            && self.term == recovered.term
+            && self.vote == recovered.vote
+            && self.commit == recovered.commit
             && self.state == recovered.state
             && self.entries[held..] == recovered.entries
             && held.checked_sub(1).map_or(self.before, |last| self.entries[last].id) == recovered.base
@@ -188,8 +191,8 @@ impl Life {
                 whole.apply(&ops[done..=done]);
                 let from = usize::try_from(*offset).unwrap();
                 let to = usize::try_from(*offset).unwrap() + bytes.len();
-                for sector in from / 512..to.div_ceil(512) {
-                    let range = sector * 512..((sector + 1) * 512).min(whole.files[segment].len());
+                for sector in from / SECTOR..to.div_ceil(SECTOR) {
+                    let range = sector * SECTOR..((sector + 1) * SECTOR).min(whole.files[segment].len());
                     if !self.chance.next_u64().is_multiple_of(3) {
                         let file = self.disk.files.get_mut(segment).unwrap();
                         file[range.clone()].copy_from_slice(&whole.files[segment][range]);
@@ -218,7 +221,14 @@ impl Life {
     }
 }
 
-fn live(seed: u64) -> (u64, SegmentId, u64) {
+/// The events of one run, which show whether the test is hard enough.
+struct Exercised {
+    crashes: u64,
+    last_segment: SegmentId,
+    installed: u64,
+}
+
+fn live(seed: u64) -> Exercised {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
     let (planner, disk) = started_as(seed % 4 == 3);
     let durable = Model {
@@ -249,7 +259,7 @@ fn live(seed: u64) -> (u64, SegmentId, u64) {
         assert!(ids.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{ids:?}");
     }
     life.crash(1);
-    (crashes, *life.disk.files.keys().last().unwrap(), life.installed)
+    Exercised { crashes, last_segment: *life.disk.files.keys().last().unwrap(), installed: life.installed }
 }
 
 #[test]
@@ -258,10 +268,10 @@ fn log_matches_a_list_of_records() {
     let mut segments = 0;
     let mut installed = 0;
     for seed in 0..400 {
-        let (crashed, last, states) = live(seed);
-        crashes += crashed;
-        segments += last.0;
-        installed += states;
+        let run = live(seed);
+        crashes += run.crashes;
+        segments += run.last_segment.0;
+        installed += run.installed;
     }
     assert!(crashes > 1_000 && segments > 4_000, "{crashes} crashes, {segments} segments: too tame");
     assert!(installed > 300, "{installed} states were installed: too tame");

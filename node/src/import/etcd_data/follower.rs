@@ -182,8 +182,8 @@ impl Follower {
         let mut bytes = 0;
         while entries < BATCH_ENTRIES && bytes < BATCH_BYTES && self.replica.applied().index < last {
             let Some(entry) = self.source.next(self.replica.applied().index, known)? else { break };
-            entries = entries + 1;
-            bytes = bytes + entry.data.len();
+            entries += 1;
+            bytes += entry.data.len();
             self.replica.apply(self.replay.convert_certain(&entry)?)?;
             self.mark = Some(Mark::of(&entry));
         }

@@ -281,7 +281,7 @@ impl Shadow {
         if let Some(run) = &mut self.record.run {
             if difference.is_none() {
                 run.equal = now;
-                run.comparisons = run.comparisons + 1;
+                run.comparisons += 1;
             }
             run.difference = difference;
         }

@@ -30,7 +30,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub async fn join(registry: &Registry, member: MemberId, own: &str) -> Result<String> {
     let client = Client::new(Settings::of_registry(registry.clone()))?;
     let folder = format!("{PREFIX}/{}", registry.token.trim_matches('/'));
-    let (members, key) = (format!("{folder}/members/"), format!("{folder}/members/{member}"));
+    let members = format!("{folder}/members/");
+    let key = format!("{folder}/members/{member}");
     let size = size(&client, &format!("{folder}/_config/size")).await?;
     let rejected = |status: Status| anyhow!("the registry rejected a request: {}", status.message());
     // Checks for a free place before writing, so that a full registry stays unchanged.

@@ -108,7 +108,8 @@ fn count(number: u64) -> String {
 /// Replaces each value. A name on the page must be the end of exactly one path, which rules out namesakes.
 fn with_values(page: &str) -> String {
     let budget = MemoryBudget::default().bytes;
-    let (limits, with_more_memory) = (limits(budget), limits(2 * budget));
+    let with_more_memory = limits(2 * budget);
+    let limits = limits(budget);
     let mut unused: BTreeSet<&str> = limits.iter().map(|(path, _)| *path).collect();
     let mut parts = page.split("` (");
     let mut text = parts.next().expect("a first part").to_owned();

@@ -216,7 +216,8 @@ mod tests {
 
     #[test]
     fn threads_share_slow_reads_and_keep_their_order_and_errors() {
-        let (items, done): (Vec<usize>, _) = ((0..100).collect(), AtomicUsize::new(0));
+        let items: Vec<usize> = (0..100).collect();
+        let done = AtomicUsize::new(0);
         let read = |item: &usize| {
             thread::sleep(CACHED_READ * 2);
             done.fetch_max(*item, Relaxed);

@@ -134,8 +134,8 @@ impl Name {
             ("snapshot", &[time, run, parts, revision, first, status, unversioned, until, reached]) => {
                 let [revision, compact_revision, reached] =
                     [revision, first, reached].map(|number| Revision(number.cast_signed()));
-                let (time, previous_until) =
-                    (WallMs(time), Confirmation { time: WallMs(until), revision: reached });
+                let time = WallMs(time);
+                let previous_until = Confirmation { time: WallMs(until), revision: reached };
                 let base = Base {
                     revision,
                     compact_revision,

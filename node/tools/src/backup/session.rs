@@ -168,8 +168,8 @@ impl Session<'_> {
             self.until(|recorder| self.snapshot.get().is_some() && recorder.unsent_bytes < UNSENT_BYTES_MAX)
                 .await;
             let next = Instant::now() + CHECK_INTERVAL;
-            round = round + 1;
-            failures = failures + 1;
+            round += 1;
+            failures += 1;
             match self.check(round).await {
                 Ok(()) => {
                     self.backup.progress.borrow_mut().succeed(Task::Checks);

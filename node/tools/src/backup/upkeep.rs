@@ -220,7 +220,7 @@ pub(super) fn merge(store: &Store, writer: &Writer, history: &History, now: Wall
                     && *size + bytes <= PIECE_BYTES as u64 =>
             {
                 *merged = Segment { from: merged.from, after: merged.after, ..next };
-                *size = *size + bytes;
+                *size += bytes;
                 sources.push(next);
             }
             _ => groups.push((next, bytes, vec![next])),

@@ -119,7 +119,8 @@ impl Cluster {
     }
 
     pub fn record(&self, event: impl Display) {
-        let (mut events, seconds) = (self.events.borrow_mut(), self.began.elapsed().as_secs());
+        let mut events = self.events.borrow_mut();
+        let seconds = self.began.elapsed().as_secs();
         if events.len() == EVENTS_MAX {
             events.pop_front();
         }

@@ -82,7 +82,8 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
 
 fn alarm(alarm: &Alarm) -> Value {
     let (reason, next_step) = explain_alarm(alarm.kind);
-    let (alarm, member) = (alarm.kind.etcd_name(), HexId(alarm.member));
+    let member = HexId(alarm.member);
+    let alarm = alarm.kind.etcd_name();
     json!({ "alarm": alarm, "member": member, "reason": reason, "next_step": next_step })
 }
 

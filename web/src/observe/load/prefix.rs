@@ -71,7 +71,7 @@ fn folders_length(key: &[u8]) -> usize {
             b'/' if digits == at - length => break,
             b'/' => {
                 length = at + 1;
-                folders = folders + 1;
+                folders += 1;
                 // In Kubernetes, a second folder with a dot is an API group, and the resource follows.
                 if folders >= FOLDERS + usize::from(has_dot) {
                     break;

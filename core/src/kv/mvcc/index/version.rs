@@ -93,8 +93,8 @@ impl Version {
             let mut number = number.cast_unsigned();
             while number >= 0x80 {
                 bytes[end] = number.to_le_bytes()[0] | 0x80;
-                number = number >> 7;
-                end = end + 1;
+                number >>= 7;
+                end += 1;
             }
             bytes[end] = number.to_le_bytes()[0];
             end += 1;
