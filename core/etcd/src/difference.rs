@@ -22,13 +22,18 @@ const READ_AHEAD_BYTES: usize = 4 << 20;
 
 /// A part of the content, in the order of comparison.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names are those of etcd's API")]
 pub enum Part {
+    /// The keys with their values and revisions.
     Keys,
+    /// The newest revision of the store.
     Revision,
+    /// The oldest readable revision.
     CompactRevision,
+    /// Users, roles and their permissions.
     Users,
+    /// The raised alarms.
     Alarms,
+    /// The granted leases.
     Leases,
 }
 
@@ -168,7 +173,8 @@ impl<R: StateReader> KeyWalk<'_, R> {
     }
 
     fn compare(&self, etcd: (bool, KeyValueRef<'_>), own: (bool, KeyValueRef<'_>)) -> Option<&'static str> {
-        let ((is_tombstone, etcd), (is_own_tombstone, own)) = (etcd, own);
+        let (is_tombstone, etcd) = etcd;
+        let (is_own_tombstone, own) = own;
         // An import takes a key off a lease that does not exist.
         let is_orphan = own.lease == LeaseId(0) && !self.state.leases.contains_key(&etcd.lease);
         if etcd.key != own.key {

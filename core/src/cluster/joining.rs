@@ -51,14 +51,20 @@ pub struct Place {
 
 /// Why a process cannot join.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum JoinError {
     /// The flags name no other member.
     Alone,
     /// For each member, its last answer or why it did not answer.
     Unanswered(BTreeMap<String, String>),
     /// The flags do not describe the running cluster.
-    Differs { running: ClusterMembers, flags: usize, difference: Difference },
+    Differs {
+        /// The answer of the running cluster.
+        running: ClusterMembers,
+        /// The number of members in `--initial-cluster`.
+        flags: usize,
+        /// The first mismatch that was found.
+        difference: Difference,
+    },
     /// The member has run before, and this process has none of its data.
     Wiped(MemberId),
 }
@@ -332,7 +338,8 @@ mod tests {
     #[test]
     fn lagging_member_does_not_block_a_join() {
         let mut joining = joining(&[BOTH[0], BOTH[1], ("third", "http://c:1")]);
-        let (a, c) = ((1, "http://a:1", true), (3, "http://c:1", true));
+        let a = (1, "http://a:1", true);
+        let c = (3, "http://c:1", true);
         assert_eq!(joining.on_answer("old", running(&[a, c])), Ok(None));
         assert_eq!(joining.on_answer("third", running(&[a, c])), Ok(None), "each of them may");
         assert!(joining.on_answer("old", running(&[a, (2, "http://b:1", false), c])).unwrap().is_some());

@@ -6,7 +6,7 @@ use super::{
     quorum,
     read_index::Rounds,
     replication::Progress,
-    shared::Shared,
+    shared::{Milestone, Shared},
 };
 use crate::types::{LogIndex, MemberId, Monotonic};
 use alloc::{
@@ -33,7 +33,7 @@ pub(super) struct Leader {
     /// The first entry of this term.
     pub(super) term_start: LogIndex,
     /// The last entry that a quorum has stored, and when the quorum last made progress or had the whole log.
-    pub(super) stored: (LogIndex, Monotonic),
+    pub(super) stored: Milestone,
     /// Trouble that only this leader has, and since when.
     pub(super) trouble: Option<(Trouble, Monotonic)>,
     /// How often the wait before a transfer because of trouble has doubled.
@@ -55,14 +55,15 @@ pub(super) struct Standing {
     pub(super) fitness: Fitness,
     pub(super) reported: Monotonic,
     /// An end of the leader's log and its time. It advances once the member has this entry.
-    pub(super) goal: (LogIndex, Monotonic),
+    pub(super) goal: Milestone,
     pub(super) healthy_since: Option<Monotonic>,
 }
 
 impl Leader {
     /// Starts to lead the current term by appending an empty entry.
     pub(super) fn new(shared: &mut Shared) -> Self {
-        let (member, now) = (shared.member(), shared.now);
+        let member = shared.member();
+        let now = shared.now;
         let term_start = shared.log.last().index.next();
         let others = shared.membership.reachable().members().into_iter().filter(|id| *id != member);
         let leader = Self {
@@ -76,11 +77,13 @@ impl Leader {
             transfer: None,
             heartbeat_at: now + shared.settings.heartbeat_interval,
             term_start,
-            stored: (LogIndex(0), now),
+            stored: Milestone { index: LogIndex(0), at: now },
             trouble: None,
             doublings: 0,
         };
         shared.begin_cluster_time();
+        // Entries of earlier terms are committed only together with one of this term (Raft §5.4.2). Without
+        // this entry, they and all reads would wait for the next write of a client (Raft §8).
         shared.append_own(Payload::Empty);
         leader
     }
@@ -108,7 +111,8 @@ impl Leader {
     /// Whether a quorum was heard within the last election timeout. Otherwise the leader steps down, so that
     /// its clients look for another.
     fn check_quorum(&self, shared: &Shared) -> bool {
-        let (member, now) = (shared.member(), shared.now);
+        let member = shared.member();
+        let now = shared.now;
         let heard = |id| {
             if id == member {
                 now
@@ -116,6 +120,8 @@ impl Leader {
                 self.peers.get(&id).map_or(Monotonic::default(), |peer| peer.heard)
             }
         };
+        // A leader that cannot hear its followers may still reach them. Its heartbeats would then prevent an
+        // election for ever, although it can commit nothing (Raft thesis §6.2).
         let since = quorum::reached(shared.configuration(), heard);
         now.since(since) <= shared.settings.election_timeout
     }
@@ -126,6 +132,8 @@ impl Leader {
         let progress = self.peers.get_mut(&from)?;
         progress.heard = now;
         progress.is_closed = false;
+        // A reply confirms only the round that it names. A delayed reply to an earlier round may have left
+        // before its sender voted for another leader.
         progress.round = progress.round.max(round.min(newest));
         Some(progress)
     }
@@ -177,6 +185,8 @@ impl Leader {
     pub(super) fn send_timeout_now(&mut self, shared: &Shared, out: &mut Vec<ConsensusEffect>) {
         let Some(transfer) = &mut self.transfer else { return };
         let target = transfer.target;
+        // Voters reject a candidate whose log is behind theirs. A campaign that began too early could depose
+        // this leader and then fail.
         if !transfer.asked
             && self.peers.get(&target).is_some_and(|peer| peer.matched == shared.log.last().index)
         {

@@ -39,7 +39,8 @@ impl Consensus {
     /// Whether the sender is a voter, although this member is the only one and has never added it. No election can
     /// reveal that such a member runs on an old disk.
     fn has_forgotten(&self, from: MemberId, message: &Message) -> bool {
-        let (own, voters) = (self.shared.member(), &self.configuration().voters);
+        let own = self.shared.member();
+        let voters = &self.configuration().voters;
         matches!(message, Message::Raft(RaftMessage::Heartbeat { .. } | RaftMessage::PreVote { .. }))
             && self.shared.leader == Some(own)
             && voters.iter().eq([&own])
@@ -55,6 +56,8 @@ impl Consensus {
                 RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. } | RaftMessage::TimeoutNow
             )
         );
+        // A removed member gets no heartbeats, so it campaigns. Its rising terms could depose one leader
+        // after another (Raft thesis §4.2.3).
         !leads && self.shared.history.removed.contains(&from)
     }
 
@@ -84,6 +87,8 @@ impl Consensus {
     /// Whether this member's log may be too old to contain the sender's configuration.
     fn is_behind(&self, message: &Message) -> bool {
         match message {
+            // This member learns of a new member only through the log. If it rejected an unknown leader, it
+            // could never catch up (Raft thesis §4.1).
             Message::Raft(RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. }) => true,
             Message::Snapshot(
                 SnapshotMessage::Offer(_) | SnapshotMessage::Chunk { .. } | SnapshotMessage::Gone { .. },
@@ -112,6 +117,8 @@ impl Consensus {
     /// request must repeat it.
     pub(super) fn on_stale(&mut self, from: MemberId, message: Message, out: &mut Vec<ConsensusEffect>) {
         let reply: Message = match message {
+            // Only the term of this reply matters. A member whose term is ahead ignores the leader, so
+            // without a reply it might never receive entries again.
             Message::Raft(RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. }) => {
                 RaftMessage::HeartbeatReply { round: 0 }.into()
             }

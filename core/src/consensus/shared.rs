@@ -62,13 +62,28 @@ pub(super) struct Shared {
     pub(super) reads: Reads,
     pub(super) preference: Preference,
     pub(super) health: Health,
-    pub(super) announced: (Term, Role, Option<MemberId>),
+    pub(super) announced: Announced,
     pub(super) leader_changes: u64,
     pub(super) led: LeaderCounts,
     /// The state, and with it the list of members, is lost. Votes cannot be counted until this member has
     /// received another state.
     pub(super) has_no_state: bool,
     pub(super) log_check: LogCheck,
+}
+
+/// The content of the last `RoleChanged`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Announced {
+    pub(super) term: Term,
+    pub(super) role: Role,
+    pub(super) leader: Option<MemberId>,
+}
+
+/// An entry and the time at which it was noted, to measure how long progress takes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Milestone {
+    pub(super) index: LogIndex,
+    pub(super) at: Monotonic,
 }
 
 /// The newest acknowledgement due, gathered over one flush.
@@ -96,7 +111,7 @@ pub(super) struct Preference {
 pub(super) struct Health {
     pub(super) room: Room,
     /// A delivered entry and its time. It advances once this entry is applied.
-    pub(super) apply_goal: (LogIndex, Monotonic),
+    pub(super) apply_goal: Milestone,
     pub(super) cannot_commit_until: Monotonic,
 }
 
@@ -175,6 +190,7 @@ impl Shared {
             && configuration.voters.len() == 1
             && configuration.is_voter(self.settings.member);
         let earliest = self.now + timeout + self.campaign_delay();
+        // With equal timeouts, the followers would campaign together and split the vote again and again.
         self.election_at = if alone { self.now } else { earliest + self.draw_below(timeout / 2) };
     }
 
@@ -187,16 +203,18 @@ impl Shared {
     /// because they may still be committed.
     pub(super) fn forget_leader(&mut self, out: &mut Vec<ConsensusEffect>) {
         self.leader = None;
+        // The acknowledgement gets its term only when it is sent. In a later term, it would claim a match
+        // with a log that this member has not compared.
         self.acknowledgement = None;
         self.reject_sent_reads(out);
     }
 
     pub(super) fn announce(&mut self, role: Role, out: &mut Vec<ConsensusEffect>) {
-        let present = (self.term, role, self.leader);
+        let present = Announced { term: self.term, role, leader: self.leader };
         if present == self.announced {
             return;
         }
-        if self.leader.is_some() && self.leader != self.announced.2 {
+        if self.leader.is_some() && self.leader != self.announced.leader {
             self.leader_changes += 1;
         }
         self.announced = present;
@@ -221,7 +239,8 @@ impl Shared {
         assert!(last_term <= self.term, "an entry of term {last_term} in term {}", self.term);
         let needed = self.state_synced < self.released;
         assert!(!needed, "released {} but the state is synced to {}", self.released, self.state_synced);
-        let (unapplied, delivered) = (self.log.unapplied_bytes(), self.log.delivered_bytes());
+        let unapplied = self.log.unapplied_bytes();
+        let delivered = self.log.delivered_bytes();
         assert!(
             delivered <= unapplied,
             "{delivered} bytes at the machine, of {unapplied} that are not applied"

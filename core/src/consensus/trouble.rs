@@ -2,8 +2,11 @@
 //! members share, such as a command that takes seconds to apply, causes no election.
 
 use super::{
-    Consensus, ConsensusEffect, Room, Trouble, leader::Leader, proposal::PENDING_TIMEOUTS_MAX, quorum,
-    shared::Shared,
+    Consensus, ConsensusEffect, Room, Trouble,
+    leader::Leader,
+    proposal::PENDING_TIMEOUTS_MAX,
+    quorum,
+    shared::{Milestone, Shared},
 };
 use crate::types::MemberId;
 use alloc::vec::Vec;
@@ -22,13 +25,13 @@ const REMEMBER_TIMEOUTS: u32 = 60;
 impl Shared {
     /// How long a committed entry has been waiting to be applied.
     pub(super) fn apply_lag(&self) -> Duration {
-        let (index, since) = self.health.apply_goal;
-        if self.applied < index { self.now.since(since) } else { Duration::ZERO }
+        let Milestone { index, at } = self.health.apply_goal;
+        if self.applied < index { self.now.since(at) } else { Duration::ZERO }
     }
 
     pub(super) fn advance_apply_goal(&mut self) {
-        if self.applied >= self.health.apply_goal.0 {
-            self.health.apply_goal = (self.delivered, self.now);
+        if self.applied >= self.health.apply_goal.index {
+            self.health.apply_goal = Milestone { index: self.delivered, at: self.now };
         }
     }
 
@@ -56,9 +59,10 @@ impl Shared {
 impl Leader {
     /// Runs once per heartbeat interval. Returns false if this member must stop leading.
     pub(super) fn check_trouble(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) -> bool {
-        let (now, stored) = (shared.now, self.matched_by(shared.configuration(), shared));
-        if stored != self.stored.0 || stored == shared.log.last().index {
-            self.stored = (stored, now);
+        let now = shared.now;
+        let stored = self.matched_by(shared.configuration(), shared);
+        if stored != self.stored.index || stored == shared.log.last().index {
+            self.stored = Milestone { index: stored, at: now };
         }
         if shared.health.room > Room::Low && shared.apply_lag() < shared.lag_max() {
             self.doublings = 0;
@@ -67,7 +71,8 @@ impl Leader {
         self.trouble.take_if(|(known, _)| Some(*known) != found);
         let Some(found) = found else { return true };
         let (trouble, since) = *self.trouble.get_or_insert((found, now));
-        let (waited, patience) = (now.since(since), shared.patience(trouble));
+        let waited = now.since(since);
+        let patience = shared.patience(trouble);
         if trouble == Trouble::CommitStalls && waited >= patience {
             // A transfer would wait for the same entries.
             shared.health.cannot_commit_until = now + shared.settings.election_timeout * REMEMBER_TIMEOUTS;
@@ -87,7 +92,7 @@ impl Leader {
     fn own_trouble(&self, shared: &Shared) -> Option<Trouble> {
         let is_able =
             |id| self.hears(id, shared) && self.standings.get(&id).is_none_or(|of| of.fitness.is_able);
-        if !shared.is_recent(self.stored.1) && quorum::reached(shared.configuration(), is_able) {
+        if !shared.is_recent(self.stored.at) && quorum::reached(shared.configuration(), is_able) {
             return Some(Trouble::CommitStalls);
         }
         let successor = self.successor(shared).filter(|id| self.hears(*id, shared))?;
@@ -126,11 +131,13 @@ impl Consensus {
     /// at its quota can still store the writes during the restart of another.
     #[must_use]
     pub fn voter_without_room(&self) -> Option<MemberId> {
-        let (leader, shared) = (self.leader()?, &self.shared);
+        let leader = self.leader()?;
+        let shared = &self.shared;
         if leader.standings.is_empty() && shared.health.room == Room::Enough {
             return None;
         }
-        let (members, room) = (shared.configuration(), |id| leader.room_of(id, shared));
+        let members = shared.configuration();
+        let room = |id| leader.room_of(id, shared);
         let answers = |id| {
             let peer = leader.peers.get(&id);
             peer.is_none_or(|peer| shared.now.since(peer.heard) <= shared.settings.election_timeout)

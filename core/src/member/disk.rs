@@ -45,11 +45,12 @@ pub const fn index_quota_bytes(memory_bytes: u64) -> u64 {
     memory_bytes / 5 * 2
 }
 
-/// The size of a file system, and the part that this process may still use.
+/// The space of one file system.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct FileSystem {
+    /// Its whole size, used or not.
     pub total_bytes: u64,
+    /// The part that this process may still use.
     pub free_bytes: u64,
 }
 
@@ -68,11 +69,12 @@ impl FileSystem {
     }
 }
 
-/// The file systems of the state store and of the WAL, which may be the same.
+/// The file systems of a member, which may be the same.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct DiskSpace {
+    /// The one with the state store.
     pub state: FileSystem,
+    /// The one with the segments of the WAL.
     pub wal: FileSystem,
 }
 
@@ -175,7 +177,8 @@ impl DiskGuard {
         self.excess_bytes -= self.excess_bytes.div_ceil(EXCESS_MEASUREMENTS);
         self.rejected.take_if(|(_, offered)| now.since(*offered) >= OFFER_TIME);
         if !self.is_critical() {
-            (self.last_puts_bytes, self.stays_behind) = (None, false);
+            self.last_puts_bytes = None;
+            self.stays_behind = false;
         }
     }
 
@@ -317,7 +320,8 @@ impl DiskGuard {
         let needed_bytes = bytes.saturating_add(self.excess_bytes);
         let fits = self.admitted == Some((id, bytes)) || needed_bytes < self.snapshot_room_bytes();
         if fits {
-            (self.admitted, self.rejected) = (Some((id, bytes)), None);
+            self.admitted = Some((id, bytes));
+            self.rejected = None;
         } else {
             self.rejected = Some((needed_bytes.saturating_add(self.space.state.least_reserve()), now));
         }
@@ -399,7 +403,8 @@ mod tests {
             guard.admits_puts(true, || 100 << 20);
             (guard.judge(0), guard.shortage().filter(|of| of.is_memory).map(|of| of.kind))
         });
-        let (near, low) = ((Room::Enough, Some(NearReserve)), (Room::Low, Some(BelowReserve)));
+        let near = (Room::Enough, Some(NearReserve));
+        let low = (Room::Low, Some(BelowReserve));
         assert_eq!(steps, [(Room::Enough, None), near, low, low, near, (Room::Full, Some(StaysBehind))]);
     }
 
@@ -412,7 +417,8 @@ mod tests {
 
     #[test]
     fn either_disk_can_be_low() {
-        let (roomy, full) = (disk(LARGE, LARGE), disk(600, 199));
+        let roomy = disk(LARGE, LARGE);
+        let full = disk(600, 199);
         for space in [DiskSpace { state: roomy, wal: full }, DiskSpace { state: full, wal: roomy }] {
             assert_eq!(space.headroom(0, 0), Headroom { free_bytes: 199 * MIB, reserve_bytes: 200 * MIB });
         }

@@ -113,7 +113,8 @@ impl LogHalf {
         leases: impl IntoIterator<Item = (LeaseId, Lease)>,
         now: Now,
     ) -> Self {
-        let (member, incarnation) = (consensus.member, consensus.incarnation);
+        let member = consensus.member;
+        let incarnation = consensus.incarnation;
         let fresh_to = recovered.holds_only_bootstrap().then(|| recovered.planner.end().index);
         Self {
             leases: Leases::new(settings.leases, leases),
@@ -575,11 +576,13 @@ impl LogHalf {
     /// Reports how far the log is durable. The index can go down: a truncation removes entries, and their
     /// replacements come in a later write.
     fn report_durable(&mut self, out: &mut Vec<LogEffect>) {
-        let durable = (self.consensus.status().durable, self.durable);
+        let log = self.consensus.status().durable;
+        let write = self.durable;
+        let durable = (log, write);
         if durable != self.reported_durable {
             self.reported_durable = durable;
-            out.push(LogEffect::State(ToStateHalf::Durable { log: durable.0, write: durable.1 }));
-            if self.fresh_to.take_if(|end| *end < durable.0).is_some() {
+            out.push(LogEffect::State(ToStateHalf::Durable { log, write }));
+            if self.fresh_to.take_if(|end| *end < log).is_some() {
                 out.push(LogEffect::Event(MemberEvent::NoLongerFresh));
             }
         }
@@ -618,7 +621,8 @@ impl LogHalf {
     ) {
         self.on_role_for_leases(now, (role == Role::Leader).then_some(term));
         out.push(LogEffect::Event(MemberEvent::RoleChanged { term, role, leader }));
-        (self.disk_alarm, self.disk.stays_behind) = (DiskAlarm::default(), false);
+        self.disk_alarm = DiskAlarm::default();
+        self.disk.stays_behind = false;
         let Some(leader) = leader else { return };
         let own = self.member;
         self.transfers.retain(|transfer| {

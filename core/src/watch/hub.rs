@@ -164,12 +164,15 @@ impl<H: History> WatchHub<H> {
     }
 
     fn on_published(&mut self, view: Arc<H>, out: &mut Outlet<'_>) {
+        // With an older view, the revisions in responses would go back, and a client that resumes from one
+        // would get events twice.
         if view.revision() < self.view.revision() || view.compact_revision() < self.view.compact_revision() {
             return;
         }
         let has_new_rules = view.auth().differs(self.view.auth());
         self.view = view;
         self.stalled_until = self.now;
+        // A check at creation alone would let a user read new values after the permission is revoked.
         if has_new_rules {
             self.cancel_forbidden(out);
         }
@@ -182,7 +185,8 @@ impl<H: History> WatchHub<H> {
     /// Cancels watches whose callers may no longer read all of their ranges, before sending any event of the
     /// newest view.
     fn cancel_forbidden(&mut self, out: &mut Outlet<'_>) {
-        let (revision, mut forbidden) = (self.view.revision(), Vec::new());
+        let revision = self.view.revision();
+        let mut forbidden = Vec::new();
         for (id, stream) in &self.streams {
             for (watch, watcher) in &stream.watches {
                 if let Err(error) =
@@ -226,6 +230,8 @@ impl<H: History> WatchHub<H> {
         let next_revision =
             if request.start_revision == Revision(0) { revision.next() } else { request.start_revision };
         let compact_revision = self.view.compact_revision();
+        // Starting at the oldest event that is left would hide a gap from the client (etcd's guarantee
+        // "reliable"). The events of the compact revision itself are still there.
         if next_revision < compact_revision {
             return stream.emit(id, compacted(watch, compact_revision), out);
         }
@@ -255,6 +261,8 @@ impl<H: History> WatchHub<H> {
         let revision = self.view.revision();
         let is_current = self.is_synced_current();
         let Some(stream) = self.streams.get_mut(&id) else { return };
+        // The client resumes all watches of the stream after this revision. A watch that is behind would lose
+        // the events in between (etcd's guarantee "bookmarkable").
         let is_synced = stream.watches.values().all(|watcher| has_all(watcher, is_current, revision));
         if !stream.watches.is_empty() && is_synced && !stream.is_full(&self.limits, out.undrained) {
             stream.emit(id, WatchResponse { revision, watch: NO_WATCH, ..WatchResponse::default() }, out);
@@ -265,6 +273,8 @@ impl<H: History> WatchHub<H> {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.drain(bytes, out);
         if !stream.is_full(&self.limits, out.undrained) {
+            // A victim continues exactly at the first revision that it was not sent. One earlier would repeat
+            // events, and one later would lose them (etcd's guarantees "unique" and "reliable").
             for (watch, next_revision) in core::mem::take(&mut stream.victims) {
                 self.assign_group((id, watch), next_revision);
             }
@@ -339,10 +349,11 @@ impl<H: History> WatchHub<H> {
 
     /// Adds a watch without a group to the group that reads its next revision.
     fn assign_group(&mut self, member: WatcherId, next_revision: Revision) {
+        let (stream_id, watch) = member;
         let watcher = self
             .streams
-            .get_mut(&member.0)
-            .and_then(|stream| stream.watches.get_mut(&member.1))
+            .get_mut(&stream_id)
+            .and_then(|stream| stream.watches.get_mut(&watch))
             .expect("a known watch");
         if next_revision > self.synced.cursor {
             watcher.sync_state = SyncState::Synced;
@@ -365,13 +376,14 @@ impl<H: History> WatchHub<H> {
 
     /// Removes a watch. Returns `false` if it does not exist.
     fn remove(&mut self, member: WatcherId) -> bool {
-        let Some(stream) = self.streams.get_mut(&member.0) else { return false };
-        let Some(watcher) = stream.watches.remove(&member.1) else { return false };
+        let (stream_id, watch) = member;
+        let Some(stream) = self.streams.get_mut(&stream_id) else { return false };
+        let Some(watcher) = stream.watches.remove(&watch) else { return false };
         self.watches -= 1;
         self.long_key_bytes -= watcher.interest.keys.long_bytes();
         match watcher.sync_state {
             SyncState::Synced => self.synced.remove(&watcher.interest, member),
-            SyncState::Victim => drop(stream.victims.remove(&member.1)),
+            SyncState::Victim => drop(stream.victims.remove(&watch)),
             SyncState::Unsynced(id) => {
                 let group = self.unsynced.get_mut(&id).expect("the group of a watch");
                 group.remove(&watcher.interest, member);
@@ -492,6 +504,8 @@ impl<H: History> WatchHub<H> {
             } else {
                 event.id.sub == 0
             };
+            // A later compaction may have removed rows that this view needs. Sending the rest would skip
+            // events without an error.
             if !follows || event.id.main > reached(last.main).next() {
                 return None;
             }
@@ -516,14 +530,17 @@ impl<H: History> WatchHub<H> {
                 continue;
             }
             group.remove(&interest, member);
-            let stream = self.streams.get_mut(&member.0).expect("the stream of a member");
+            let (stream_id, watch) = member;
+            let stream = self.streams.get_mut(&stream_id).expect("the stream of a member");
             if stream.is_full(&self.limits, out.undrained) {
-                stream.add_victim(member.1, next_revision);
+                stream.add_victim(watch, next_revision);
             } else {
-                stream.watches.remove(&member.1);
+                // The client must learn of the gap, so that it reads the current state again. Continuing
+                // after the compaction would leave it with stale keys.
+                stream.watches.remove(&watch);
                 self.watches -= 1;
                 self.long_key_bytes -= interest.keys.long_bytes();
-                stream.emit(member.0, compacted(member.1, compact_revision), out);
+                stream.emit(stream_id, compacted(watch, compact_revision), out);
             }
         }
         // The remaining watches need no revision before the compact revision.
@@ -576,6 +593,8 @@ impl<H: History> WatchHub<H> {
             // Chunks by index of the first event. Watches share them unless they start within the slice.
             let mut shared: BTreeMap<usize, Vec<EventChunk>> = BTreeMap::new();
             for (member, next_revision) in set.members.iter() {
+                // A watch may start in the future, or come from a group that was further ahead. It must not
+                // get the events before its own next revision.
                 let first = set.places.partition_point(|&place| events[place].id.main < next_revision);
                 if first == set.places.len() {
                     continue;
@@ -585,7 +604,8 @@ impl<H: History> WatchHub<H> {
                 let chunks = shared.entry(first).or_insert_with(|| {
                     Self::chunks(&set.places[first..], set.needs.prev_kv, events, (&current, &previous), most)
                 });
-                let stream = self.streams.get_mut(&member.0).expect("the stream of a member");
+                let (stream_id, _) = member;
+                let stream = self.streams.get_mut(&stream_id).expect("the stream of a member");
                 if let Some(next_revision) =
                     stream.send_chunks(member, chunks, &self.limits, (through, store_revision), out)
                 {
@@ -606,7 +626,8 @@ impl<H: History> WatchHub<H> {
         out: &mut Outlet<'_>,
     ) -> Result<Delivered, RequestError> {
         let store_revision = if is_history { self.view.revision() } else { revision };
-        let (claim, mut victims) = (self.view.claim(), Vec::new());
+        let claim = self.view.claim();
+        let mut victims = Vec::new();
         for (members, fragments) in measure(&*self.view, group, revision, self.limits.fragment_bytes)? {
             for ((id, watch), _) in members.iter().filter(|(_, next_revision)| *next_revision <= revision) {
                 let stream = self.streams.get_mut(&id).expect("the stream of a member");
@@ -625,9 +646,10 @@ impl<H: History> WatchHub<H> {
 
     fn add_victims(&mut self, group: &mut WatcherGroup, victims: Vec<(WatcherId, Revision)>) {
         for (member, next_revision) in victims {
-            let stream = self.streams.get_mut(&member.0).expect("the stream of a member");
-            group.remove(&stream.watches[&member.1].interest, member);
-            stream.add_victim(member.1, next_revision);
+            let (stream_id, watch) = member;
+            let stream = self.streams.get_mut(&stream_id).expect("the stream of a member");
+            group.remove(&stream.watches[&watch].interest, member);
+            stream.add_victim(watch, next_revision);
         }
     }
 
@@ -706,8 +728,11 @@ impl<H: History> WatchHub<H> {
 
     /// Checks that every watch is in exactly the group or state that it claims.
     fn check_sync_states(&self) {
-        let mut count = (0, 0, 0);
-        let (mut long_key_bytes, mut ticks) = (0, 0);
+        let mut synced_watches = 0;
+        let mut unsynced_watches = 0;
+        let mut victim_watches = 0;
+        let mut long_key_bytes = 0;
+        let mut ticks = 0;
         for (id, stream) in &self.streams {
             assert!(stream.watches.len() <= self.limits.stream_watches, "a stream with too many watches");
             assert!(stream.victims.is_empty() || stream.undrained_bytes > 0, "victims on a drained stream");
@@ -718,14 +743,14 @@ impl<H: History> WatchHub<H> {
                 assert!(!(watcher.progress_notify && lacks_tick), "watch {watch} gets no progress");
                 long_key_bytes += watcher.interest.keys.long_bytes();
                 match watcher.sync_state {
-                    SyncState::Synced => count.0 += 1,
+                    SyncState::Synced => synced_watches += 1,
                     SyncState::Unsynced(id) => {
                         assert!(self.unsynced.contains_key(&id), "watch {watch} is in no group");
-                        count.1 += 1;
+                        unsynced_watches += 1;
                     }
                     SyncState::Victim => {
                         assert!(stream.victims.contains_key(watch), "victim {watch} has no revision");
-                        count.2 += 1;
+                        victim_watches += 1;
                     }
                 }
             }
@@ -735,12 +760,12 @@ impl<H: History> WatchHub<H> {
         let unsynced: usize = self.unsynced.values().map(WatcherGroup::len).sum();
         let victims: usize = self.streams.values().map(|stream| stream.victims.len()).sum();
         assert_eq!(
-            count,
+            (synced_watches, unsynced_watches, victim_watches),
             (self.synced.len(), unsynced, victims),
             "counts of synced watches, unsynced watches and victims"
         );
         assert!(self.unsynced.values().all(|group| !group.is_empty()), "an empty group");
-        assert_eq!(self.watches, count.0 + count.1 + count.2, "count of all watches");
+        assert_eq!(self.watches, synced_watches + unsynced_watches + victim_watches, "count of all watches");
         assert_eq!(
             self.undrained_bytes,
             self.streams.values().map(|stream| stream.undrained_bytes).sum(),
@@ -751,6 +776,8 @@ impl<H: History> WatchHub<H> {
 
 /// Whether a watch has received everything up to the newest revision and has reached its start revision.
 fn has_all(watcher: &Watcher, is_synced_current: bool, revision: Revision) -> bool {
+    // A client resumes after the revision of the last notification. One from before the start revision would
+    // bring it events that it did not ask for (etcd's issue 20221).
     watcher.sync_state == SyncState::Synced && is_synced_current && watcher.start_revision <= revision
 }
 
@@ -793,7 +820,8 @@ fn move_members(
 ) {
     for (member, interest, next_revision) in from.members() {
         into.add(&interest, member, next_revision);
-        let watcher = streams.get_mut(&member.0).and_then(|stream| stream.watches.get_mut(&member.1));
+        let (stream_id, watch) = member;
+        let watcher = streams.get_mut(&stream_id).and_then(|stream| stream.watches.get_mut(&watch));
         watcher.expect("a known watch").sync_state = sync_state;
     }
 }

@@ -40,11 +40,18 @@ pub(super) struct Stream {
     /// Watches in [`SyncState::Victim`], each with its next revision.
     pub victims: BTreeMap<WatchId, Revision>,
     pub undrained_bytes: usize,
-    /// Responses with rising revisions since the last drain, and the revision of the last one.
-    stalled: (usize, Revision),
+    stalled: Stall,
     /// When the next progress notification is due. `None` if no watch asked for any.
     pub tick: Option<Monotonic>,
     next_watch: WatchId,
+}
+
+/// The responses with rising revisions since a stream was last drained.
+#[derive(Debug, Default)]
+struct Stall {
+    responses: usize,
+    /// The revision of the last one.
+    revision: Revision,
 }
 
 /// Collects responses and counts the undrained bytes of all streams.
@@ -126,7 +133,7 @@ impl Stream {
     /// Subtracts bytes that the client received or that were dropped with the stream.
     pub fn drain(&mut self, bytes: usize, out: &mut Outlet<'_>) {
         let bytes = bytes.min(self.undrained_bytes);
-        self.stalled = Default::default();
+        self.stalled = Stall::default();
         self.undrained_bytes -= bytes;
         out.undrained.bytes -= bytes;
     }
@@ -135,7 +142,7 @@ impl Stream {
     pub fn is_full(&self, limits: &HubLimits, all: Undrained) -> bool {
         self.undrained_bytes > 0
             && (self.undrained_bytes >= all.stream_limit(limits)
-                || self.stalled.0 >= limits.stalled_responses)
+                || self.stalled.responses >= limits.stalled_responses)
     }
 
     /// Sends one watch's events until the stream is full. Returns the next revision of the watch if some are
@@ -154,6 +161,8 @@ impl Stream {
         let fragment = self.watches[&watch].fragment;
         let count = chunks.len();
         for (number, chunk) in chunks.iter_mut().enumerate() {
+            // Without this limit, one client that stops reading would fill the member's memory. The watch
+            // reads the rest from history later, so it loses nothing unless that is compacted first.
             if self.is_full(limits, out.undrained) {
                 return Some(chunk.first);
             }
@@ -167,7 +176,8 @@ impl Stream {
             };
             let last = pieces.len() - 1;
             for (piece, events) in pieces.iter().enumerate() {
-                let (fragment, events) = (piece < last, events.clone());
+                let fragment = piece < last;
+                let events = events.clone();
                 let response = WatchResponse {
                     revision,
                     store_revision,
@@ -193,8 +203,8 @@ impl Stream {
         self.note_events(head.watch, head.revision);
         let Watcher { interest, fragment, .. } = &self.watches[&head.watch];
         let whole = fragments.iter().copied().reduce(Span::join).filter(|_| !fragment);
-        let (spans, interest) =
-            (if whole.is_some() { whole.as_slice() } else { fragments }, interest.clone());
+        let spans = if whole.is_some() { whole.as_slice() } else { fragments };
+        let interest = interest.clone();
         for (number, span) in spans.iter().enumerate() {
             let unread = Some(UnreadEvents::new(interest.clone(), *span, claim.clone()));
             self.emit(id, WatchResponse { fragment: number + 1 < spans.len(), unread, ..head.clone() }, out);
@@ -203,8 +213,8 @@ impl Stream {
 
     fn note_events(&mut self, watch: WatchId, revision: Revision) {
         self.watches.get_mut(&watch).expect("a watch of this stream").is_idle = false;
-        if revision > self.stalled.1 {
-            self.stalled = (self.stalled.0 + 1, revision);
+        if revision > self.stalled.revision {
+            self.stalled = Stall { responses: self.stalled.responses + 1, revision };
         }
     }
 }

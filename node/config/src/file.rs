@@ -16,11 +16,12 @@ const BLOCKS: [(&str, &str, &str); 4] = [
     ("socket-options", "socket-", "socket-"),
 ];
 
-/// The settings of a file by flag, and the names of unknown settings.
+/// The content of a configuration file.
 #[derive(PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "the docstring explains both fields")]
 pub struct FileSettings {
+    /// The value of each setting, by the name of its flag.
     pub values: BTreeMap<&'static str, String>,
+    /// The names of settings that match no flag.
     pub unknown: Vec<String>,
 }
 
@@ -60,8 +61,8 @@ impl FileSettings {
     /// A block within a block only groups its settings.
     fn set_block(&mut self, name: &str, prefixes: [&str; 2], settings: &Map<String, Value>) -> Result<()> {
         for (inner, value) in settings {
-            let (path, prefix) =
-                (format!("{name}.{inner}"), prefixes[usize::from(!inner.starts_with("allowed-"))]);
+            let path = format!("{name}.{inner}");
+            let prefix = prefixes[usize::from(!inner.starts_with("allowed-"))];
             match value {
                 Value::Object(settings) => self.set_block(&path, prefixes, settings)?,
                 _ if inner.starts_with(prefix) => self.set(inner, path, value)?,

@@ -158,7 +158,8 @@ impl Supervisor {
     }
 
     async fn supervise(self, to: String) {
-        let (mut pause, mut lacked_room) = (PAUSE, None);
+        let mut pause = PAUSE;
+        let mut lacked_room = None;
         loop {
             while !self.leads() {
                 sleep(INTERVAL).await;
@@ -186,7 +187,8 @@ impl Supervisor {
     /// cluster accepts writes.
     async fn wait(&self, pause: Duration) {
         let has_alarm = || self.backend.current().is_superseded();
-        let (began, had_alarm) = (Instant::now(), has_alarm());
+        let began = Instant::now();
+        let had_alarm = has_alarm();
         while began.elapsed() < pause && (has_alarm() || !had_alarm) {
             sleep(INTERVAL).await;
         }
@@ -237,7 +239,8 @@ impl Supervisor {
 
     /// Zero for one interval after the disk was nearly full, because a trial restore must not raise NOSPACE.
     fn verify_interval(&self, lacked_room: &mut Option<Instant>) -> Duration {
-        let (disk, interval) = (*self.shared.disk.borrow(), self.config.backup.backup_verify_interval);
+        let disk = *self.shared.disk.borrow();
+        let interval = self.config.backup.backup_verify_interval;
         if interval.is_zero() || disk.spare_bytes(self.backend.current().state_size()) >= MARGIN_BYTES {
             lacked_room.take_if(|since| since.elapsed() >= interval.max(PAUSE_MAX));
         } else if lacked_room.replace(Instant::now()).is_none() {
@@ -250,7 +253,8 @@ impl Supervisor {
     }
 
     fn command(&self, to: &str) -> Result<Command> {
-        let (backup, founding) = (&self.config.backup, self.config.founding());
+        let backup = &self.config.backup;
+        let founding = self.config.founding();
         // This path stays valid when an upgrade replaces the file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("quorate").args([

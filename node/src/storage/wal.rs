@@ -62,11 +62,14 @@ pub const ETCD_ASIDE: &str = "aside-etcd";
 /// the kernel may have discarded data that was written before.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("write-ahead log: cannot {operation} {path}: {message}")]
-#[expect(missing_docs, reason = "the docstring explains the fields")]
 pub struct WalError {
+    /// The verb after "cannot" in the text.
     pub operation: &'static str,
+    /// The segment or directory.
     pub path: PathBuf,
+    /// Tells a full disk from other failures, for example.
     pub kind: io::ErrorKind,
+    /// The text of the system's error.
     pub message: String,
 }
 
@@ -307,7 +310,8 @@ impl Wal {
                 writer.run(queue);
             })
             .map_err(failed("start thread for", directory))?;
-        let (background, home) = (preparer.clone(), directory.to_owned());
+        let background = preparer.clone();
+        let home = directory.to_owned();
         let background = thread("wal-prepare")
             .spawn(move || background.run(&home))
             .map_err(failed("start thread for", directory))?;
@@ -418,7 +422,8 @@ impl<L: WalListener> WalWriter<L> {
     }
 
     fn recycle(&mut self, from: SegmentId, to: SegmentId) -> Result<(), WalError> {
-        let (old, new) = (self.path(from), self.path(to));
+        let old = self.path(from);
+        let new = self.path(to);
         fs::rename(&old, &new).map_err(failed("rename", &old))?;
         if let Some(file) = self.files.remove(&from) {
             self.files.insert(to, file);
@@ -494,7 +499,8 @@ fn group(ops: Vec<WalOp>) -> Vec<WalOp> {
                 && begin + before.len() as u64 == *offset
                 && before.len() + bytes.len() <= JOINED_BYTES
             {
-                (*offset, *bytes) = (*begin, [&before[..], &bytes[..]].concat().into());
+                *offset = *begin;
+                *bytes = [&before[..], &bytes[..]].concat().into();
                 grouped.pop();
             }
         }

@@ -45,52 +45,83 @@ const SYNCS_MAX: usize = 128;
 /// never renamed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-#[expect(missing_docs, reason = "the names are those of the JSON that the console shows")]
 pub enum Event {
+    /// The process of the member has begun.
     Started,
+    /// The member has become a candidate.
     Campaigned {
+        /// The term for which it asks for votes.
         term: u64,
     },
+    /// The member has learned of a leader, or has lost it.
     LeaderChanged {
+        /// The member's term after the change.
         term: u64,
+        /// `None` while it knows no leader.
         leader: Option<HexId>,
     },
+    /// The member has a connection to a peer.
     PeerConnected {
+        /// The peer.
         member: HexId,
     },
+    /// The member has lost its connection to a peer.
     PeerLost {
+        /// The peer.
         member: HexId,
     },
+    /// The list of members has a new one.
     MemberAdded {
+        /// The new member.
         member: HexId,
+        /// Whether it begins without a vote.
         is_learner: bool,
     },
+    /// A learner has become a voter.
     MemberPromoted {
+        /// The new voter.
         member: HexId,
     },
+    /// A member has left the cluster for good.
     MemberRemoved {
+        /// Its id, which is never used again.
         member: HexId,
     },
+    /// The applied state has a new alarm.
     AlarmRaised {
+        /// The member that the alarm names.
         member: HexId,
+        /// The name of its kind, such as `NOSPACE`.
         alarm: String,
     },
+    /// The applied state no longer has an alarm.
     AlarmCleared {
+        /// The member that the alarm names.
         member: HexId,
+        /// The name of its kind, such as `NOSPACE`.
         alarm: String,
     },
+    /// The member has stopped sending its state.
     SnapshotSent {
+        /// The receiver.
         member: HexId,
+        /// The duration of the transfer.
         took_ms: u64,
+        /// False if the sender gave up.
         is_complete: bool,
     },
+    /// The member has replaced its state by a received one.
     SnapshotInstalled {
+        /// The duration of the transfer.
         took_ms: u64,
     },
     /// The member's state differs from a quorum's, or cannot be read.
     StateDamaged,
+    /// The slow requests of a short period, as one event.
     SlowRequests {
+        /// Their number.
         count: u64,
+        /// The duration of the slowest.
         longest_ms: u64,
     },
     /// An event of a newer release.
@@ -254,10 +285,13 @@ impl Observations {
 
     /// Counts slow requests for the timeline.
     pub fn count_slow(&self, took: Duration) {
-        let (at_ms, took_ms, mut recent) = (now_ms(), milliseconds(took), self.recent());
+        let at_ms = now_ms();
+        let took_ms = milliseconds(took);
+        let mut recent = self.recent();
         match recent.slow_periods.back_mut().filter(|last| at_ms.abs_diff(last.at_ms) < SLOW_PERIOD_MS) {
             Some(TimedEvent { event: Event::SlowRequests { count, longest_ms }, .. }) => {
-                (*count, *longest_ms) = (*count + 1, took_ms.max(*longest_ms));
+                *count += 1;
+                *longest_ms = took_ms.max(*longest_ms);
             }
             _ => {
                 let event = Event::SlowRequests { count: 1, longest_ms: took_ms };
@@ -321,7 +355,8 @@ impl Observations {
 
     /// All syncs so far, and the number of calls of [`Self::wal_progressed`].
     pub(crate) fn wal_totals(&self) -> (Timed, u64) {
-        let (count, sum_us) = (self.0.sync_count.load(Relaxed), self.0.sync_sum_us.load(Relaxed));
+        let count = self.0.sync_count.load(Relaxed);
+        let sum_us = self.0.sync_sum_us.load(Relaxed);
         (Timed { count: count as u64, sum_ms: sum_us as f64 / 1e3 }, self.0.wal_progress.load(Relaxed))
     }
 

@@ -21,12 +21,25 @@ pub struct Size {
 
 /// An entry of a [`Folder`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Child {
-    /// A key without a further separator, with the encoded size, revision and lease of its newest version.
-    Key { key: Bytes, bytes: u64, modified: Revision, lease: LeaseId },
-    /// All keys with `prefix`, which ends with the separator.
-    Folder { prefix: Bytes, size: Size },
+    /// A key without a further separator.
+    Key {
+        /// The whole key, with the prefix of the folder.
+        key: Bytes,
+        /// The encoded size of its newest version.
+        bytes: u64,
+        /// The revision of its newest version.
+        modified: Revision,
+        /// 0 for none.
+        lease: LeaseId,
+    },
+    /// All keys with a longer common prefix.
+    Folder {
+        /// Ends with the separator.
+        prefix: Bytes,
+        /// Covers the keys at all depths.
+        size: Size,
+    },
 }
 
 /// One page of the children of a prefix.
@@ -50,8 +63,11 @@ impl<R: StateReader> View<R> {
     /// The children of the scope's prefix from the key `from` on. Without a separator, every key is a child.
     #[must_use]
     pub fn folder(&self, scope: &Scope, separator: Option<u8>, from: Bytes) -> Folder {
-        let (index, size) = (&self.store.index, self.size(scope));
-        let (mut children, mut key_bytes, mut from) = (Vec::new(), 0, Some(from));
+        let index = &self.store.index;
+        let size = self.size(scope);
+        let mut children = Vec::new();
+        let mut key_bytes = 0;
+        let mut from = Some(from);
         while let Some((key, version)) = from.take().and_then(|from| self.first_key(scope, from)) {
             if children.len() == PAGE_ENTRIES_MAX || key_bytes >= PAGE_KEY_BYTES {
                 return Folder { size, children, next: Some(key) };
@@ -66,7 +82,8 @@ impl<R: StateReader> View<R> {
                 }
                 None => {
                     from = Some(successor(&key));
-                    let (bytes, modified) = (version.length.into(), version.id.main);
+                    let bytes = version.length.into();
+                    let modified = version.id.main;
                     Child::Key { key, bytes, modified, lease: version.lease }
                 }
             });

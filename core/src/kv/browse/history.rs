@@ -12,8 +12,8 @@ use core::iter::successors;
 
 /// The put or delete of a key at one revision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Change {
+    /// The revision that made the change.
     pub revision: Revision,
     /// 0 if the key was deleted.
     pub version: i64,
@@ -42,7 +42,8 @@ impl<R: StateReader> View<R> {
     pub fn history(&self, caller: Caller, key: &Bytes, from: Revision) -> Result<History, RequestError> {
         self.check_not_diverged()?;
         self.auth().check_read(caller, &KeyRange { key: key.clone(), end: Bytes::new() })?;
-        let (record, compacted) = (self.store.index.get(key), self.compact_revision());
+        let record = self.store.index.get(key);
+        let compacted = self.compact_revision();
         let newest = record.and_then(|record| record.at(from.max(compacted)));
         let versions = successors(newest, |later| {
             record.filter(|_| later.id.main > compacted)?.at(Revision(later.id.main.0 - 1))

@@ -35,14 +35,18 @@ impl Member {
     }
 }
 
-/// A member in the log of an import and in the JSON of `quorate check`. The ID is hexadecimal.
+/// A member in the log of an import and in the JSON of `quorate check`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields mirror etcd's message Member")]
 pub struct MemberReport {
+    /// Hexadecimal, as etcd's tools show it.
     pub id: String,
+    /// Empty if the member has never started.
     pub name: String,
+    /// The addresses at which other members reach it.
     pub peer_urls: Vec<String>,
+    /// Empty if the member has never started.
     pub client_urls: Vec<String>,
+    /// Whether it receives the log but has no vote.
     pub is_learner: bool,
 }
 
@@ -99,7 +103,8 @@ impl Members {
     /// Returns whether the member exists.
     pub fn publish(&mut self, attributes: &MemberAttributes) -> bool {
         let Some(known) = self.current.get_mut(&attributes.member) else { return false };
-        (known.name, known.client_urls) = (attributes.name.clone(), attributes.client_urls.clone());
+        known.name = attributes.name.clone();
+        known.client_urls = attributes.client_urls.clone();
         true
     }
 
@@ -109,7 +114,8 @@ impl Members {
     /// # Errors
     /// The first difference, and the next step.
     pub fn compare_with_raft(&self, snapshot: &EtcdSnapshot, changes: &[MemberChange]) -> Result<()> {
-        let (mut voters, mut certain) = (snapshot.voters.clone(), &snapshot.voters | &snapshot.learners);
+        let mut voters = snapshot.voters.clone();
+        let mut certain = &snapshot.voters | &snapshot.learners;
         let mut possible = certain.clone();
         for MemberChange { kind, member, context } in changes {
             match kind {
@@ -224,7 +230,8 @@ mod tests {
     #[test]
     fn a_list_that_differs_from_raft_is_rejected() {
         let mut members = Members::default();
-        let (added, none) = (change(Add, 7, LEARNER), EtcdSnapshot::default());
+        let added = change(Add, 7, LEARNER);
+        let none = EtcdSnapshot::default();
         members.change(&added, 1).unwrap();
         let compare = |snapshot, changes: &[_]| match members.compare_with_raft(snapshot, changes) {
             Ok(()) => String::new(),

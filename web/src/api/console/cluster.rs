@@ -50,7 +50,8 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
     let is_root = service.require_root(&call).is_ok();
     let unstarted =
         members.iter().filter(|member| member.client_urls.is_empty()).map(|member| member.id).collect();
-    let (alarms, auto_join) = (view.alarms().to_vec(), service.server.options().auto_join);
+    let alarms = view.alarms().to_vec();
+    let auto_join = service.server.options().auto_join;
     let verdict = judge(&Evidence { health: &health, alarms, unstarted, is_root, auto_join });
     let members = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
     let members = members.map(|(member, report)| {
@@ -81,7 +82,8 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
 
 fn alarm(alarm: &Alarm) -> Value {
     let (reason, next_step) = explain_alarm(alarm.kind);
-    let (alarm, member) = (alarm.kind.etcd_name(), HexId(alarm.member));
+    let member = HexId(alarm.member);
+    let alarm = alarm.kind.etcd_name();
     json!({ "alarm": alarm, "member": member, "reason": reason, "next_step": next_step })
 }
 
@@ -116,7 +118,8 @@ pub(super) async fn move_leader<B: Backend>(
     call: Call,
 ) -> Served {
     service.require_root(&call)?;
-    let (leader, members) = (service.backend.status().raft.leader, service.backend.current().members());
+    let leader = service.backend.status().raft.leader;
+    let members = service.backend.current().members();
     let leader = members.iter().find(|member| Some(member.id) == leader).ok_or(RequestError::NoLeader)?;
     reports::transfer(&service, leader, request.target).await.map_err(ApiError::NotTransferred)?;
     Ok(WithPermit::free(json!({})))
