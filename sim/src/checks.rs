@@ -15,6 +15,7 @@ pub mod inspection;
 pub mod invariants;
 pub mod leases;
 pub mod locks;
+pub mod monitoring;
 pub mod operators;
 pub mod quota;
 pub mod rebuild;
@@ -44,6 +45,7 @@ fn all(world: &World) -> Vec<Box<dyn Check>> {
         Box::new(health::HealthChecks),
         Box::new(leases::LeaseChecks::new(world)),
         Box::<locks::LockChecks>::default(),
+        Box::<monitoring::MonitoringChecks>::default(),
         Box::<operators::OperatorChecks>::default(),
         Box::<quota::QuotaCheck>::default(),
         Box::<rebuild::RebuildChecks>::default(),

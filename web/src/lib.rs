@@ -68,13 +68,6 @@ pub fn grpc_routes<B: Backend>(backend: B, server: &ServerContext) -> Routes {
     grpc::routes(Service::new(backend, server.clone()))
 }
 
-/// Only the services KV, Watch, Lease, Lock and Election. The simulator needs no others, and compiles faster
-/// without them.
-#[must_use]
-pub fn grpc_data_routes<B: Backend>(backend: B, server: &ServerContext) -> Routes {
-    grpc::data_routes(Service::new(backend, server.clone()))
-}
-
 /// Configures an `actix_web::App` that serves only metrics and health checks (`--listen-metrics-urls`).
 pub fn configure_probes<B: Backend>(
     backend: B,

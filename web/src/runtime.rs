@@ -1,4 +1,5 @@
-//! The clock, timers and tasks of the handlers. They are tokio's, unless the simulator has replaced them.
+//! The clocks, timers, tasks and random numbers of the handlers. They are those of tokio and the system, unless
+//! the simulator has replaced them.
 //!
 //! `clippy.toml` forbids tokio's functions elsewhere. A `select!` in a handler must be `biased`, because a seed
 //! does not determine tokio's random order.
@@ -9,12 +10,13 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, Either, select},
 };
+use ring::rand::{SecureRandom as _, SystemRandom};
 use std::{
     cell::Cell,
     num::NonZero,
     pin::Pin,
     task::{Context, Poll, ready},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 use tokio::{sync::oneshot, task::JoinError, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
@@ -24,6 +26,10 @@ use tokio_util::task::AbortOnDropHandle;
 pub struct Runtime {
     /// Reads the monotonic clock.
     pub now: fn() -> std::time::Instant,
+    /// Reads the wall clock.
+    pub wall_time: fn() -> SystemTime,
+    /// Fills a buffer with random bytes.
+    pub fill_random: fn(&mut [u8]),
     /// Starts a task. Blocking work is a task, too.
     pub spawn: fn(BoxFuture<'static, ()>),
     /// Starts a timer.
@@ -100,6 +106,20 @@ pub(crate) fn now() -> std::time::Instant {
 /// As [`now`], on the clock of tokio's timers, which tests can pause.
 pub(crate) fn timer_now() -> Instant {
     REPLACEMENT.get().map_or_else(Instant::now, |runtime| (runtime.now)().into())
+}
+
+pub(crate) fn wall_time() -> SystemTime {
+    REPLACEMENT.get().map_or_else(SystemTime::now, |runtime| (runtime.wall_time)())
+}
+
+/// Random bytes for secrets that leave the process.
+pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    match REPLACEMENT.get() {
+        None => SystemRandom::new().fill(&mut bytes).expect("the system has random numbers"),
+        Some(runtime) => (runtime.fill_random)(&mut bytes),
+    }
+    bytes
 }
 
 /// Starts a task that runs to its end.

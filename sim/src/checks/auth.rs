@@ -1,14 +1,15 @@
 //! Checks users and roles while an operator changes them.
 //!
 //! [`rules`] derives the permissions from the committed log. Every command that a member applies is compared
-//! with them, and so are the keys in every response and watch event.
+//! with them, and so are the keys in every response and watch event, and the [`responses`] to all RPCs.
 
+mod needs;
+mod responses;
 mod rules;
+mod tokens;
 
-use crate::checks::check::{Check, ClusterView};
-use crate::clients::accounts::{NOBODY, Token};
+use crate::checks::check::{Check, ClusterView, Committed};
 use crate::clients::event::ClientEvent;
-use crate::clients::tokens;
 use crate::engine::checker::Checker;
 use crate::engine::text::about;
 use crate::member::event::Event;
@@ -18,20 +19,18 @@ use quorate_core::command::{ApplyError, Command, Range, decode_with_header};
 use quorate_core::kv::auth::Caller;
 use quorate_core::machine::ApplyObserver;
 use quorate_core::types::{KeyRange, LogIndex};
+use responses::{History, Responses};
 use rules::{Rules, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(crate) struct AuthChecks {
-    /// The rules after each entry that changed them.
-    rules: BTreeMap<LogIndex, Rules>,
+    rules: History,
     /// The verdict on every committed command.
     verdicts: BTreeMap<LogIndex, Verdict>,
     /// Committed commands that members rejected for lack of permission.
     pub(crate) denied: BTreeSet<LogIndex>,
-    /// The caller of each operation.
-    callers: BTreeMap<OpId, Caller>,
-
+    responses: Responses,
     /// The newest command that any member has applied.
     decided: LogIndex,
 }
@@ -43,15 +42,19 @@ impl Check for AuthChecks {
         }
     }
 
+    fn on_commit(&mut self, cluster: &ClusterView, entry: &Committed) {
+        if let (Command::Auth(change), Some(op)) = (&entry.command, cluster.proposed.get(&entry.request)) {
+            self.responses.changes.insert(*op, change.clone());
+        }
+    }
+
     fn on_client(&mut self, cluster: &ClusterView, event: &ClientEvent) {
         match *event {
-            ClientEvent::Presented { member, op, token } => {
-                let caller = self.caller_of(cluster, member, token);
-                self.callers.insert(op, caller);
-                cluster.trace.record(|recording| recording.add_caller(member, op, caller));
+            ClientEvent::Rpc { member, op, ref step } if cluster.outline.authenticates => {
+                self.responses.on_step(cluster, &self.rules, member, op, step)
             }
             ClientEvent::Served { member, op, caller } => self.check_caller(cluster, member, op, caller),
-            ClientEvent::Watches { op, caller } => drop(self.callers.insert(op, caller)),
+            ClientEvent::Watches { op, caller } => drop(self.responses.callers.insert(op, vec![Some(caller)])),
             ClientEvent::Shown { member, op, ref keys } => self.check_keys(cluster, member, op, keys),
             _ => {}
         }
@@ -63,24 +66,14 @@ impl AuthChecks {
         Self { rules: BTreeMap::from([(LogIndex(0), Rules::default())]), ..Self::default() }
     }
 
-    /// The caller that a token stands for at a member.
-    fn caller_of(&self, cluster: &ClusterView, member: usize, token: Token) -> Caller {
-        let (name, id, issued) = match token {
-            Token::None => return Caller::Anonymous,
-            Token::Forged => return Caller::InvalidToken,
-            Token::Root(id) => return Caller::User(id),
-            Token::User { name, id, issued } => (name, id, issued),
-        };
-        match self.rules_at(cluster.members.process(member).view.applied().index).caller(name, issued) {
-            caller if tokens::are_json(cluster.outline.seed) => caller,
-            // A simple token does not get old when other users or roles change.
-            Caller::User(known) | Caller::OldToken(known) if known == id && id != NOBODY => Caller::User(id),
-            _ => Caller::InvalidToken,
-        }
+    /// Whether the condition holds for a caller of the operation, or a caller is unknown.
+    fn any_caller(&self, op: OpId, condition: impl Fn(Caller) -> bool) -> bool {
+        let callers = self.responses.callers.get(&op);
+        callers.is_none_or(|callers| callers.iter().any(|caller| caller.is_none_or(&condition)))
     }
 
     fn rules_at(&self, index: LogIndex) -> &Rules {
-        self.rules.range(..=index).next_back().expect("there are rules from the beginning on").1
+        responses::rules_at(&self.rules, index)
     }
 
     /// Whether it is still unknown if this committed command ends a lease. The permission of an ordinary user
@@ -93,10 +86,8 @@ impl AuthChecks {
 
     /// A handler finds the caller that the token stands for, or none while authentication is disabled.
     fn check_caller(&self, cluster: &ClusterView, member: usize, op: OpId, caller: Caller) {
-        let Some(&expected) = self.callers.get(&op) else { return };
-        if ![expected, Caller::Anonymous].contains(&caller) && !cluster.members[member].left_behind {
-            let text =
-                about!([member, op], "{member} serves operation {op} as {caller:?} instead of {expected:?}");
+        if caller != Caller::Anonymous && !self.any_caller(op, |expected| expected == caller) {
+            let text = about!([member, op], "{member} serves operation {op} for a caller that its token does not stand for");
             cluster.verdict.report(Checker::Auth, text);
         }
     }
@@ -165,14 +156,13 @@ impl AuthChecks {
         if !cluster.outline.authenticates {
             return;
         }
-        let caller = self.callers.get(&op).copied().unwrap_or_default();
         let applied = cluster.members.process(member).view.applied().index;
         let rules = self.rules_at(applied);
-        if let Some(key) = keys.iter().map(AsRef::as_ref).find(|key| !rules.allows(caller, key, false)) {
+        if let Some(key) = keys.iter().map(AsRef::as_ref).find(|key| !self.any_caller(op, |caller| rules.allows(caller, key, false))) {
             let key = String::from_utf8_lossy(key).into_owned();
             let text = about!(
                 [member, op],
-                "{member} returns {key} to {caller:?} for operation {op}, without read permission \
+                "{member} returns {key} for operation {op}, without read permission \
                  after entry {applied}"
             );
             cluster.verdict.report(Checker::Auth, text);

@@ -42,11 +42,13 @@ pub fn witness(
             ended.insert(revoke.lease, LogIndex(index));
         }
         let step = match (op, command) {
-            (Some(op), _) => Step::Operation(*op),
             (_, Ok(Command::Alarm(AlarmChange { alarm, active }))) if alarm.kind == AlarmKind::NoSpace => {
                 no_space.insert(alarm.member, active);
                 Step::NoSpace(no_space.values().any(|active| *active))
             }
+            // The requests of operators are not in the history.
+            (_, Ok(Command::Alarm(_) | Command::Auth(_))) => continue,
+            (Some(op), _) => Step::Operation(*op),
             (_, Ok(Command::LeaseExpire(expire))) => {
                 // The lease was revoked in the meantime. If it was granted again, the entry does not concern
                 // the new lease.

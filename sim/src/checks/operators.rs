@@ -3,14 +3,13 @@
 use crate::checks::check::{Check, ClusterView};
 use crate::checks::ensure::ensure;
 use crate::clients::event::ClientEvent;
-use crate::clients::operators::OrderOutcome;
+use crate::clients::operators::{Listed, OrderError, OrderOutcome};
 use crate::engine::checker::Checker;
 use crate::engine::text::{Text, about};
 use crate::member::event::Event;
 use crate::member::members::index_of;
 use quorate_checker::history::OpId;
-use quorate_core::command::{Member as Listed, RequestError};
-use quorate_core::types::MemberId;
+use quorate_core::consensus::Configuration;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Tenths of the log that a learner must have for its promotion, as in etcd.
@@ -62,27 +61,29 @@ impl OperatorChecks {
             };
             ensure!(logged.insert(*op), [op], "change {op} is in the log twice, the second time at {index}");
             let listed = match self.outcomes.get(op) {
-                None | Some(Err(RequestError::OutcomeUnknown { .. })) => continue,
+                None | Some(Err(OrderError::Unknown)) => continue,
                 Some(outcome) => outcome.as_ref().map_err(|error| {
-                    about!([op], "change {op} was rejected with {error:?}, but is in the log at {index}")
+                    about!([op], "change {op} was rejected with {error}, but is in the log at {index}")
                 })?,
             };
-            let of = |member: &Listed| (member.id, (member.peer_urls.clone(), member.is_learner));
-            let listed: BTreeMap<_, _> = listed.iter().map(of).collect();
-            let staying = configuration.without_outgoing();
-            let is_learner = |id: &MemberId| staying.learners.contains(id);
-            let urls = staying.peer_urls.iter();
-            let expected: BTreeMap<_, _> =
-                urls.map(|(id, urls)| (*id, (urls.clone(), is_learner(id)))).collect();
-            ensure!(
-                listed == expected,
-                [op],
-                "change {op} returned {listed:?}, but the log has {expected:?}"
-            );
+            let expected = listed_in(&configuration.without_outgoing());
+            ensure!(*listed == expected, [op], "change {op} returned {}, but the log has {}", words(listed), words(&expected));
         }
         let missing = self.outcomes.iter().find(|(op, outcome)| {
             outcome.as_ref().is_ok_and(|listed| !listed.is_empty()) && !logged.contains(op)
         });
         missing.map_or(Ok(()), |(op, _)| Err(about!([op], "change {op} succeeded, but is not in the log")))
     }
+}
+
+pub(super) fn listed_in(configuration: &Configuration) -> Listed {
+    let urls = configuration.peer_urls.iter();
+    urls.map(|(id, urls)| (*id, (urls.clone(), configuration.learners.contains(id)))).collect()
+}
+
+pub(super) fn words(members: &Listed) -> String {
+    let members = members.iter().map(|(id, (urls, is_learner))| {
+        format!("{} n{id} at {}", if *is_learner { "learner" } else { "voter" }, urls.join(" and "))
+    });
+    members.collect::<Vec<_>>().join(", ")
 }

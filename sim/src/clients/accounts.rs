@@ -1,10 +1,12 @@
-//! The operator who changes users and roles, and the tokens of clients.
+//! The operator who changes users and roles, and the credentials of clients.
 
-use crate::clients::event::ClientEvent;
 use crate::clients::frontend::Frontend;
+use crate::clients::logins::{Credentials, Identity, ROOT_PASSWORD, TokenSettings, Tokens};
+use crate::clients::operators::Order;
+use crate::clients::sessions::Sessions;
 use crate::clients::requests::{KEYS, LONG_LEASES};
 use crate::clients::timer::ClientTimer;
-use crate::clients::{tokens, v2_users};
+use crate::clients::v2_users;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::text::about;
@@ -13,44 +15,30 @@ use crate::setting::mix::Mix;
 use crate::setting::phase::Phase;
 use quorate_checker::history::{Key, OpId, Request};
 use quorate_core::command::{Command, prepare};
-use quorate_core::kv::auth::{Auth, AuthChange, Caller, Permission, PermissionKind, ROOT, UserId};
+use quorate_core::kv::auth::{Auth, AuthChange, Caller, Permission, PermissionKind, ROOT};
 use quorate_core::member::Body;
 use quorate_core::types::KeyRange;
+use quorate_web::proto::authpb::{self, permission::Type};
+use quorate_web::proto::etcdserverpb as pb;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
 const USERS: [&str; 3] = ["u0", "u1", "u2"];
 const ROLES: [&str; 3] = ["r0", "r1", "r2"];
 /// How many of a thousand requests for shared keys are not sent by root.
 const USERS_PERMILLE: u64 = 400;
-/// The auth revision in the token of root, which so never gets old.
-const ROOT_REVISION: u64 = 1 << 40;
+const PASSWORDS: [&str; 3] = ["one", "two", "three"];
 /// The latest time of the first change.
 const BEGIN_MAX: Nanos = 25 * SECOND;
-/// The id in the token of a user that does not exist.
-pub const NOBODY: UserId = UserId(0);
-
-/// The token of a request.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Token {
-    None,
-    Forged,
-    Root(UserId),
-    /// From a login at the auth revision `issued`.
-    User {
-        name: &'static str,
-        id: UserId,
-        issued: u64,
-    },
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct Accounts {
     rng: Rng,
-    /// The id of root, once a member has shown it. Root is never deleted.
-    root: Option<UserId>,
-    /// The id of each user at its last login, and the auth revision.
-    logins: BTreeMap<&'static str, (UserId, u64)>,
+    tokens: Rc<RefCell<Tokens>>,
+    /// The password that the operator has last sent for each user.
+    passwords: BTreeMap<String, &'static str>,
 }
 
 impl Accounts {
@@ -63,17 +51,9 @@ impl Accounts {
         self.rng.between(SECOND, BEGIN_MAX)
     }
 
-    fn root(&mut self, world: &World) -> Option<UserId> {
-        let mut processes =
-            world.members.iter().filter(|host| !host.left_behind).flat_map(|host| &host.process);
-        self.root =
-            self.root.or_else(|| processes.find_map(|process| Some(process.view.auth().user(ROOT)?.id)));
-        self.root
-    }
-
     /// Lock calls (`None`), requests for other than shared keys and leases, and all requests after the faults are
     /// sent by root.
-    fn draw_token(&mut self, world: &World, member: usize, request: Option<&Request>) -> Token {
+    fn draw_identity(&mut self, world: &World, request: Option<&Request>) -> Identity {
         let is_shared = request.is_some_and(|request| match *request {
             Request::LeaseGrant { lease, .. } => lease < LONG_LEASES,
             // After a lost quorum, the checks must know the effect of entries that no member has applied.
@@ -82,65 +62,148 @@ impl Accounts {
         });
         self.rng.seek(world.now);
         let is_root = world.phase != Phase::Chaos || !is_shared || !self.rng.permille(USERS_PERMILLE);
-        match (self.rng.below(20), self.root(world)) {
-            (_, Some(root)) if is_root => Token::Root(root),
-            (0, _) | (_, None) => Token::None,
-            (1, _) => Token::Forged,
-            _ => self.user_token(world.members.process(member).view.auth()),
+        if is_root { Identity::Root } else { self.draw_user(world) }
+    }
+
+    /// A user logs in, or sends its newest token, an earlier one, a forged one or none.
+    fn draw_user(&mut self, world: &World) -> Identity {
+        let rng = &mut self.rng;
+        let name = *rng.pick(&USERS);
+        let tokens = self.tokens.borrow();
+        let issued = tokens.issued.get(name).map_or(&[][..], Vec::as_slice);
+        // Every change of a user or a role makes a JSON web token old.
+        let logins_permille = if TokenSettings::of(world.outline.seed).are_json { 600 } else { 250 };
+        match rng.below(20) {
+            0 => Identity::Fixed(None),
+            1 => Identity::Fixed(Some(issued.last().map_or_else(|| "forged".into(), |token| forge(token, rng)))),
+            2..=5 if !issued.is_empty() => {
+                let age = rng.long_tail(1, 32) as usize;
+                Identity::Fixed(Some(issued[issued.len().saturating_sub(age)].clone()))
+            }
+            _ if rng.permille(logins_permille) => {
+                let known = self.passwords.get(name).filter(|_| rng.permille(850));
+                Identity::User { name, password: Some(known.copied().unwrap_or_else(|| *rng.pick(&PASSWORDS))) }
+            }
+            _ => Identity::User { name, password: None },
         }
     }
 
-    /// A user logs in or uses an earlier token.
-    fn user_token(&mut self, auth: &Auth) -> Token {
-        let name = *self.rng.pick(&USERS);
-        let fresh = (auth.user(name).map_or(NOBODY, |user| user.id), auth.revision().0);
-        let earlier = *self.logins.entry(name).or_insert(fresh);
-        let (id, issued) = if self.rng.permille(300) { earlier } else { fresh };
-        if id != NOBODY && self.rng.permille(100) {
-            self.logins.insert(name, (id, issued));
+    /// The RPC for a change. A change with any hash gets a password.
+    fn order(&mut self, change: AuthChange) -> Order {
+        let mut password_for = |name: &str| {
+            let password = if name == ROOT { ROOT_PASSWORD } else { *self.rng.pick(&PASSWORDS) };
+            self.passwords.insert(name.into(), password);
+            password.to_owned()
+        };
+        match change {
+            AuthChange::Enable { .. } => Order::rpc("Auth/AuthEnable", &()),
+            AuthChange::Disable => Order::rpc("Auth/AuthDisable", &()),
+            AuthChange::AddUser { name, password_hash } => {
+                let options = Some(authpb::UserAddOptions { no_password: password_hash.is_none() });
+                let password = password_hash.map(|_| password_for(&name)).unwrap_or_default();
+                Order::rpc("Auth/UserAdd", &pb::AuthUserAddRequest { name, password, options, ..Default::default() })
+            }
+            AuthChange::DeleteUser { name } => Order::rpc("Auth/UserDelete", &pb::AuthUserDeleteRequest { name }),
+            AuthChange::ChangePassword { name, .. } => {
+                let password = password_for(&name);
+                let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
+                Order::rpc("Auth/UserChangePassword", &request)
+            }
+            AuthChange::GrantRole { user, role } => {
+                Order::rpc("Auth/UserGrantRole", &pb::AuthUserGrantRoleRequest { user, role })
+            }
+            AuthChange::RevokeRole { user, role } => {
+                Order::rpc("Auth/UserRevokeRole", &pb::AuthUserRevokeRoleRequest { name: user, role })
+            }
+            AuthChange::AddRole { name } => Order::rpc("Auth/RoleAdd", &pb::AuthRoleAddRequest { name }),
+            AuthChange::DeleteRole { name } => Order::rpc("Auth/RoleDelete", &pb::AuthRoleDeleteRequest { role: name }),
+            AuthChange::GrantPermission { role, permission: Permission { kind, range } } => {
+                let kind = match kind {
+                    PermissionKind::Read => Type::Read,
+                    PermissionKind::Write => Type::Write,
+                    PermissionKind::ReadWrite => Type::Readwrite,
+                };
+                let perm = Some(authpb::Permission { perm_type: kind.into(), key: range.key, range_end: range.end });
+                Order::rpc("Auth/RoleGrantPermission", &pb::AuthRoleGrantPermissionRequest { name: role, perm })
+            }
+            AuthChange::RevokePermission { role, range } => {
+                let request = pb::AuthRoleRevokePermissionRequest { role, key: range.key, range_end: range.end };
+                Order::rpc("Auth/RoleRevokePermission", &request)
+            }
         }
-        Token::User { name, id, issued }
+    }
+
+    /// A request that changes nothing that the run depends on, whichever user sends it.
+    fn draw_harmless_order(&mut self) -> Order {
+        let (name, role) = ((*self.rng.pick(&USERS)).to_owned(), (*self.rng.pick(&ROLES)).to_owned());
+        match self.rng.below(14) {
+            0 | 1 => Order::rpc("Auth/AuthStatus", &()),
+            2 => Order::rpc("Auth/UserList", &()),
+            3 => Order::rpc("Auth/RoleList", &()),
+            4 | 5 => Order::rpc("Auth/UserGet", &pb::AuthUserGetRequest { name }),
+            6 | 7 => Order::rpc("Auth/RoleGet", &pb::AuthRoleGetRequest { role }),
+            8 => self.order(AuthChange::GrantRole { user: name, role }),
+            9 => self.order(AuthChange::ChangePassword { name, password_hash: None }),
+            10 => Order::rpc("Cluster/MemberList", &()),
+            11 => Order::rpc("Maintenance/Status", &()),
+            12 => Order::rpc("Maintenance/Alarm", &()),
+            _ => Order::rpc("Maintenance/Hash", &()),
+        }
     }
 }
 
 impl Frontend<'_> {
     /// The operator makes the next change. It ignores the response: a failed change is drawn again later.
     pub(super) fn on_authorize(&mut self) {
-        let world = &mut *self.world;
-        if world.phase != Phase::Chaos {
+        if self.world.phase != Phase::Chaos {
             return;
         }
-        let root = self.accounts.root(world).map_or(Caller::Anonymous, Caller::User);
         let rng = &mut self.accounts.rng;
-        rng.seek(world.now);
-        if let Some(member) = world.members.pick_alive(rng) {
-            let view = Arc::clone(&world.members.process(member).view);
-            let command = Command::Auth(some_change(view.auth(), world.outline.mix, rng));
-            world.log(|| about!([member], "the operator asks {member} for {command:?}"));
-            world.send_internal_request(member, Body::Propose(prepare(root, &command)));
-            if world.outline.mix.v2_users {
-                let command = Command::V2Guarded(v2_users::command(view.v2_auth(), rng));
-                world.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
-            }
+        rng.seek(self.world.now);
+        self.world.after(rng.long_tail(5 * MILLISECOND, SECOND), ClientTimer::Authorize);
+        let Some(member) = self.world.members.pick_alive(rng) else { return };
+        let view = Arc::clone(&self.world.members.process(member).view);
+        let change = some_change(view.auth(), self.world.outline.mix, rng);
+        if self.world.outline.mix.v2_users {
+            let command = Command::V2Guarded(v2_users::command(view.v2_auth(), rng));
+            self.world.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
         }
-        world.after(rng.long_tail(5 * MILLISECOND, SECOND), ClientTimer::Authorize);
+        self.world.log(|| about!([member], "the operator asks {member} to {}", words(&change)));
+        let order = self.accounts.order(change);
+        self.send_order(member, order, Identity::Root);
+        let accounts = &mut *self.accounts;
+        if let Some(member) = self.world.members.pick_alive(&mut accounts.rng) {
+            let identity = if accounts.rng.permille(400) { Identity::Root } else { accounts.draw_user(self.world) };
+            let order = accounts.draw_harmless_order();
+            self.send_order(member, order, identity);
+        }
     }
 
-    /// Draws the token of a request.
-    pub(super) fn token(&mut self, member: usize, op: OpId, request: Option<&Request>) -> Option<String> {
-        if !self.world.outline.authenticates {
-            return None;
-        }
-        let token = self.accounts.draw_token(self.world, member, request);
-        self.events.push_back(ClientEvent::Presented { member, op, token });
-        let seed = self.world.outline.seed;
-        match token {
-            Token::None => None,
-            Token::Forged => Some("forged".into()),
-            Token::Root(id) => Some(tokens::sign(seed, ROOT, id, ROOT_REVISION)),
-            Token::User { name, id, issued } => Some(tokens::sign(seed, name, id, issued)),
-        }
+    /// Draws the credentials of a request.
+    pub(super) fn credentials(&mut self, op: OpId, request: Option<&Request>) -> Option<Credentials> {
+        let identity = self.world.outline.authenticates.then(|| self.accounts.draw_identity(self.world, request))?;
+        Some(Credentials { is_patient: Sessions::is_probe(op), ..self.credentials_of(identity) })
     }
+
+    pub(super) fn credentials_of(&self, identity: Identity) -> Credentials {
+        Credentials { identity, tokens: Rc::clone(&self.accounts.tokens), is_patient: true }
+    }
+}
+
+/// A change writes itself in words, without its secrets.
+fn words(change: &AuthChange) -> String {
+    match change {
+        AuthChange::GrantPermission { role, .. } => format!("grant a permission to role {role}"),
+        AuthChange::RevokePermission { role, .. } => format!("revoke a permission of role {role}"),
+        change => format!("{change:?}"),
+    }
+}
+
+/// Changes one letter of a token. The last one is spared, because some of its bits have no meaning.
+fn forge(token: &str, rng: &mut Rng) -> String {
+    let at = rng.below(token.len() as u64 - 1) as usize;
+    let letter = if token.as_bytes()[at] == b'A' { "B" } else { "A" };
+    [&token[..at], letter, &token[at + 1..]].concat()
 }
 
 /// The first key in a request.
@@ -178,16 +241,16 @@ fn some_change(auth: &Auth, mix: Mix, rng: &mut Rng) -> AuthChange {
         return blind_change(user, role, rng);
     }
     let Some(root) = auth.user(ROOT) else {
-        return AuthChange::AddUser { name: ROOT.into(), password_hash: None };
+        return AuthChange::AddUser { name: ROOT.into(), password_hash: Some(String::new()) };
     };
     if !root.roles.contains(ROOT) {
         return AuthChange::GrantRole { user: ROOT.into(), role: ROOT.into() };
     }
     if !auth.is_enabled() && rng.permille(300) {
-        return AuthChange::Enable { token_key: tokens::KEY.into() };
+        return AuthChange::Enable { token_key: bytes::Bytes::new() };
     }
     let Some(account) = auth.user(&user) else {
-        return AuthChange::AddUser { name: user, password_hash: None };
+        return AuthChange::AddUser { name: user, password_hash: rng.permille(950).then(String::new) };
     };
     let Some(permissions) = auth.role(&role) else { return AuthChange::AddRole { name: role } };
     match rng.below(24) {
@@ -211,9 +274,9 @@ fn some_change(auth: &Auth, mix: Mix, rng: &mut Rng) -> AuthChange {
 /// A change that ignores the configuration, so that members must often reject it.
 fn blind_change(user: String, role: String, rng: &mut Rng) -> AuthChange {
     match rng.below(10) {
-        0 => AuthChange::Enable { token_key: tokens::KEY.into() },
+        0 => AuthChange::Enable { token_key: bytes::Bytes::new() },
         1 => AuthChange::AddUser { name: String::new(), password_hash: None },
-        2 => AuthChange::AddUser { name: user, password_hash: Some("hash".into()) },
+        2 => AuthChange::AddUser { name: user, password_hash: Some(String::new()) },
         3 => AuthChange::AddRole { name: String::new() },
         4 => AuthChange::AddRole { name: role },
         5 => AuthChange::DeleteRole { name: ROOT.into() },

@@ -1,7 +1,8 @@
 //! A simulated member as the backend of the handlers of `web`.
 
 use crate::clients::effect::{Effect, QueueEvent, ReplySender, emit, wait_for};
-use quorate_core::command::{Command, Member, OpReply, Reply, RequestError};
+use crate::member::members::{index_of, peer_urls};
+use quorate_core::command::{Command, Member, OpReply, Proposable as _, Reply, RequestError};
 use quorate_core::consensus::RaftStatus;
 use quorate_core::kv::lease::{LeaseCall, LeaseTime};
 use quorate_core::machine::View;
@@ -26,18 +27,26 @@ struct Published {
     raft: RaftStatus,
     v2_index: watch::Sender<u64>,
     streams: u64,
+    /// The wall clock of each host.
+    clocks: Vec<WallMs>,
 }
 
 impl SimBackend {
     pub fn new(view: SharedView, raft: RaftStatus) -> Self {
         let v2_index = watch::Sender::new(view.v2_index());
-        Self(Arc::new(Mutex::new(Published { view, raft, v2_index, streams: 0 })))
+        Self(Arc::new(Mutex::new(Published { view, raft, v2_index, streams: 0, clocks: Vec::new() })))
     }
 
     pub fn publish(&self, view: &SharedView, raft: RaftStatus) {
         let (mut published, index) = (self.published(), view.v2_index());
         (published.view, published.raft) = (Arc::clone(view), raft);
         published.v2_index.send_if_modified(|before| std::mem::replace(before, index) != index);
+    }
+
+    pub fn set_clocks(&self, clocks: impl Iterator<Item = WallMs>) {
+        let mut published = self.published();
+        published.clocks.clear();
+        published.clocks.extend(clocks);
     }
 
     fn published(&self) -> MutexGuard<'_, Published> {
@@ -101,9 +110,8 @@ impl Backend for SimBackend {
         Status { cluster: ClusterId(1), raft, db_bytes: 0, db_bytes_in_use: 0, quota_bytes: 0 }
     }
 
-    /// Tokens do not age.
-    fn time_of(&self, _: MemberId) -> WallMs {
-        WallMs(0)
+    fn time_of(&self, member: MemberId) -> WallMs {
+        self.published().clocks[index_of(member)]
     }
 
     async fn compacted_physically(&self, revision: Revision, _: Context) -> Answer<()> {
@@ -119,15 +127,18 @@ impl Backend for SimBackend {
         unreachable!("no client reads statistics")
     }
 
-    async fn reconfigure(&self, _: MembershipChange, _: Context) -> Answer<Vec<Member>> {
-        unreachable!("the operator asks the log half")
+    async fn reconfigure(&self, change: MembershipChange, context: Context) -> Answer<Vec<Member>> {
+        let reply = ask(move |to| Effect::Request(Body::Reconfigure(change), context, to)).await?;
+        Ok(MembershipChange::unpack(reply.into_reply()))
     }
 
-    fn new_member_id(&self, _: &[String]) -> MemberId {
-        unreachable!("the operator chooses ids")
+    /// Each host has its id before it is added.
+    fn new_member_id(&self, urls: &[String]) -> MemberId {
+        let mut ids = (1..=self.published().clocks.len() as u64).map(MemberId);
+        ids.find(|id| peer_urls(*id, 0) == urls).expect("the operator adds only hosts")
     }
 
-    async fn transfer(&self, _: MemberId, _: Context) -> Answer<()> {
-        unreachable!("the operator asks the log half")
+    async fn transfer(&self, target: MemberId, context: Context) -> Answer<()> {
+        ask(move |to| Effect::Request(Body::Transfer(target), context, to)).await.map(drop)
     }
 }

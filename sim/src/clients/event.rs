@@ -1,8 +1,8 @@
 //! The events that clients and their handlers emit.
 
-use crate::clients::accounts::Token;
 use crate::clients::locks::Claim;
 use crate::clients::operators::OrderOutcome;
+use crate::clients::rpc::RpcStep;
 use crate::engine::clock::Nanos;
 use bytes::Bytes;
 use quorate_checker::history::{OpId, Outcome, Request};
@@ -30,11 +30,11 @@ pub(crate) enum ClientEvent {
         outcome: OrderOutcome,
     },
     Lock(Claim),
-    /// An operation arrives at a member with this token.
-    Presented {
+    /// A step of an RPC of an operator, or of any RPC in a run with authentication.
+    Rpc {
         member: usize,
         op: OpId,
-        token: Token,
+        step: RpcStep,
     },
     /// A handler asks its member for something, in the name of this caller.
     Served {

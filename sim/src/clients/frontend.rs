@@ -4,6 +4,8 @@ use crate::clients::accounts::Accounts;
 use crate::clients::calls::{CallOptions, call};
 use crate::clients::effect::{Effect, emit};
 use crate::clients::event::ClientEvent;
+use crate::clients::logins::Identity;
+use crate::clients::operators::{Order, OrderError};
 use crate::clients::script::{ScriptStep, replay};
 use crate::clients::sessions::{Operation, PROBES, Sessions};
 use crate::clients::timer::ClientTimer;
@@ -20,9 +22,7 @@ use crate::setting::outline::Outline;
 use crate::setting::phase::Phase;
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use quorate_checker::history::{OpId, Outcome, Refused, Request};
-use quorate_core::command::{Alarm, AlarmChange, AlarmKind, Command, RequestError, prepare};
-use quorate_core::kv::auth::Caller;
-use quorate_core::member::{Body, LogEffect, MemberEvent};
+use quorate_core::member::{LogEffect, MemberEvent};
 use quorate_core::watch::HubInput;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -124,6 +124,7 @@ impl Client {
 
 impl Frontend<'_> {
     pub fn begin(&mut self) {
+        self.world.after(SECOND, ClientTimer::Monitor);
         if self.world.outline.authenticates {
             self.world.after(self.accounts.first_pause(), ClientTimer::Authorize);
         }
@@ -151,6 +152,8 @@ impl Frontend<'_> {
             ClientTimer::WatchResponse { op, response } => self.on_stream_response(op, &response),
             ClientTimer::WatchSignal { op, close, .. } => self.on_watch_signal(op, close),
             ClientTimer::WatchBroken { op } => self.on_stream_broken(op),
+            ClientTimer::Order { member, op, order, identity } => self.on_order(member, op, order, identity),
+            ClientTimer::Monitor => self.on_monitor(),
             ClientTimer::Authorize => self.on_authorize(),
             ClientTimer::Relief => self.on_relief(),
             ClientTimer::Disarm => self.on_disarm(),
@@ -183,7 +186,7 @@ impl Frontend<'_> {
         let orders: Vec<OpId> =
             self.sessions.orders.iter().filter(|(_, at)| **at == member).map(|(op, _)| *op).collect();
         for op in orders {
-            self.end_order(op, &Err(RequestError::outcome_unknown(false)));
+            self.end_order(op, Err(OrderError::Unknown));
         }
         for op in self.workers.remove(&member).expect("it has run").calls() {
             self.sessions.break_call(self.world, op);
@@ -267,14 +270,14 @@ impl Frontend<'_> {
         let request = operation.request.clone();
         let applied = self.world.members.process(member).view.applied().index;
         operation.read_at = request.is_serializable().then_some(applied);
-        let token = self.token(member, op, Some(&request));
+        let credentials = self.credentials(op, Some(&request));
         let options = CallOptions {
             streams_range: op.is_multiple_of(3),
             // With tiny slices, this takes longer than a healed cluster may let a client wait.
             compacts_physically: self.world.phase == Phase::Chaos && !op.is_multiple_of(3),
             pause: self.world.rng.long_tail(MILLISECOND, SLICE_PAUSE_MAX),
         };
-        let channel = self.worker(member).connect(op, token, deadline);
+        let channel = self.worker(member).connect(op, credentials, deadline);
         self.begin_call(member, op, call(channel, request, options).map(Effect::Reply));
     }
 
@@ -328,16 +331,10 @@ impl Frontend<'_> {
         if self.world.phase >= Phase::Stopping {
             return;
         }
-        let alarmed: Vec<_> = self.world.members.iter().map(|host| host.id).collect();
-        let Some(member) = self.world.members.alive().next() else { return self.on_quota_exceeded() };
-        for id in alarmed {
-            let alarm = Alarm { member: id, kind: AlarmKind::NoSpace };
-            let command = Command::Alarm(AlarmChange { alarm, active: false });
-            let prepared = prepare(Caller::Anonymous, &command);
-            self.world.send_internal_request(member, Body::Propose(prepared));
-        }
-        let view = self.world.members[member].process.as_ref().map(|process| process.view.alarms().len());
-        if view.is_some_and(|alarms| alarms > 0) {
+        let Some(member) = self.world.members.pick_alive(&mut self.world.rng) else { return self.on_quota_exceeded() };
+        self.send_order(member, Order::Disarm, Identity::Root);
+        let members = &self.world.members;
+        if members.alive().any(|member| !members[member].left_behind && !members.process(member).view.alarms().is_empty()) {
             // The request may be lost, so check again later.
             self.on_quota_exceeded();
         }

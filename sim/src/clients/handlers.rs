@@ -26,7 +26,9 @@ impl Frontend<'_> {
         host.store.fail_read(planned);
         worker.may_fail_reads |= planned > 0;
         worker.backend.publish(&process.view, process.log.status());
-        effect::enter(self.world.now);
+        let now = self.world.now;
+        worker.backend.set_clocks(self.world.members.iter().map(|host| host.clock.now(now).wall));
+        effect::enter(now, host.clock.now(now).wall);
         for polls in 0_usize.. {
             let Some(op) = self.worker(member).poll_next() else { break };
             assert!(polls < POLLS_MAX, "the handler of operation {op} is in an endless loop");
@@ -54,6 +56,8 @@ impl Frontend<'_> {
             Effect::OpenStream(requests) => self.connect_to_hub(member, op, requests),
             Effect::Hub(request) => self.on_hub_request(member, op, request),
             Effect::SliceFailed => self.on_slice_failed(member, op),
+            Effect::Rpc(step) => self.events.push_back(ClientEvent::Rpc { member, op, step }),
+            Effect::OrderEnded(outcome) => self.end_order(op, outcome),
             Effect::Reply(outcome) => self.reply(member, op, outcome),
             Effect::V2Reply(outcome) => sessions::reply_v2(self.world, op, *outcome),
             Effect::LockReply(reply) => {

@@ -46,9 +46,9 @@ impl Frontend<'_> {
         if ended || !self.serves(member, self.world.members[member].incarnation) {
             return self.sessions.break_call(self.world, op);
         }
-        let token = self.token(member, op, None);
+        let credentials = self.credentials(op, None);
         let worker = self.worker(member);
-        let channel = worker.connect(op, token, op.is_multiple_of(3).then_some(call.max_wait / 2));
+        let channel = worker.connect(op, credentials, op.is_multiple_of(3).then_some(call.max_wait / 2));
         let reply = send(channel, worker.backend.clone(), op, call);
         self.begin_call(member, op, async { Effect::LockReply(reply.await.unwrap_or(LockReply::Failed)) });
     }

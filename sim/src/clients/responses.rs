@@ -15,7 +15,6 @@ impl Frontend<'_> {
     pub(super) fn on_answer(&mut self, member: usize, local_id: LocalRequestId, op: OpId, answer: &Answer) {
         let is_limited = matches!(answer, Err(RequestError::TooManyRequests(_)));
         self.world.fault_counters.mattered_if(FaultClass::Tiny, is_limited && self.world.parameters.tiny);
-        self.end_order(op, answer);
         let applied = self.world.members.process(member).view.applied().index;
         let is_read = matches!(answer, Ok(MemberReply::Ready));
 

@@ -2,6 +2,8 @@
 
 use crate::clients::effect::Hold;
 use crate::clients::locks::LockReply;
+use crate::clients::logins::Identity;
+use crate::clients::operators::Order;
 use crate::clients::v2;
 use crate::engine::nodes::Timed;
 use quorate_checker::history::{OpId, Outcome};
@@ -77,6 +79,14 @@ pub(crate) enum ClientTimer {
     WatchBroken {
         op: OpId,
     },
+    Order {
+        member: usize,
+        op: OpId,
+        order: Order,
+        identity: Identity,
+    },
+    /// The operator asks a member about the cluster.
+    Monitor,
     /// The operator changes a user or a role.
     Authorize,
     /// The operator makes room in a full store, and later disarms the alarm.
@@ -91,6 +101,7 @@ impl Timed for ClientTimer {
                 Some((member, Some(incarnation)))
             }
             Self::Request { member, .. }
+            | Self::Order { member, .. }
             | Self::Leave { member, .. }
             | Self::LockRequest { member, .. }
             | Self::V2Request { member, .. }

@@ -2,6 +2,7 @@
 
 use crate::clients::effect::{Effect, Hold, wait_for};
 use crate::clients::frontend::Frontend;
+use crate::clients::logins::Identity;
 use crate::clients::rpc::decode;
 use crate::clients::sessions::Stream;
 use crate::clients::timer::ClientTimer;
@@ -64,10 +65,10 @@ impl Frontend<'_> {
 
     fn open_stream(&mut self, member: usize, op: OpId) {
         let request = Request::Watch(self.sessions.watch(op).request.clone());
-        let token = self.token(member, op, Some(&request));
+        let credentials = self.credentials(op, Some(&request));
         let (sender, requests) = futures::channel::mpsc::unbounded();
         self.worker(member).client_streams.insert(op, sender);
-        let channel = self.worker(member).connect(op, token, None);
+        let channel = self.worker(member).connect(op, credentials, None);
         self.begin_call(member, op, async move {
             if let Ok(mut responses) = channel.open("/etcdserverpb.Watch/Watch", Box::pin(requests)).await {
                 while let Ok(Some(messages)) = responses.read().await {
@@ -154,6 +155,9 @@ impl Frontend<'_> {
     fn on_created(&mut self, op: OpId, outcome: Outcome) {
         self.sessions.watch(op).created = true;
         self.sessions.record_return(self.world, op, &outcome);
+        if let Outcome::Refused(Refused::Other(text)) = &outcome {
+            self.credentials_of(Identity::Root).on_error(text);
+        }
         if matches!(outcome, Outcome::Refused(_)) {
             self.signal(op, true);
         }

@@ -5,8 +5,8 @@
 
 use crate::clients::backend::SimBackend;
 use crate::clients::effect::{self, Hold, ReplySender};
+use crate::clients::logins::{BCRYPT_COST, Credentials, TokenSettings};
 use crate::clients::rpc::Channel;
-use crate::clients::tokens;
 use crate::engine::clock::Nanos;
 use crate::member::world::World;
 use futures::channel::mpsc::UnboundedSender;
@@ -17,7 +17,7 @@ use quorate_core::types::{Revision, StreamId, WatchId};
 use quorate_core::watch::Hub;
 use quorate_testkit::MemoryStore;
 use quorate_web::backend::watch_stream::ResponseSender;
-use quorate_web::{Options, Origin, Routes, ServerContext, V2Access, grpc_data_routes};
+use quorate_web::{Options, Origin, Routes, ServerContext, V2Access, grpc_routes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -68,11 +68,12 @@ pub struct HubStream {
 
 impl Worker {
     pub fn new(world: &World, member: usize) -> Self {
-        effect::enter(world.now);
+        effect::enter(world.now, world.members[member].clock.now(world.now).wall);
         let parameters = &world.parameters;
         let seed = world.outline.seed;
         let process = world.members.process(member);
         let backend = SimBackend::new(Arc::clone(&process.view), process.log.status());
+        let tokens = TokenSettings::of(seed);
         let roomy = Options::default();
         let options = Options {
             election_timeout: Duration::from_nanos(parameters.election),
@@ -85,12 +86,14 @@ impl Worker {
             },
             response_bytes: if parameters.tiny { 256 << 10 } else { roomy.response_bytes },
             v2: V2Access::Open,
+            bcrypt_cost: BCRYPT_COST,
+            auth_token_ttl: tokens.lifetime,
             ..roomy
         };
         let server = ServerContext::new(options, Default::default());
-        tokens::configure(&server, seed);
+        tokens.configure(&server);
         Self {
-            routes: grpc_data_routes(backend.clone(), &server),
+            routes: grpc_routes(backend.clone(), &server),
             backend,
             server,
             tasks: BTreeMap::new(),
@@ -111,11 +114,11 @@ impl Worker {
     }
 
     /// A connection for one call. Each client has an address of its own.
-    pub fn connect(&self, op: OpId, token: Option<String>, timeout: Option<Nanos>) -> Channel {
+    pub fn connect(&self, op: OpId, credentials: Option<Credentials>, timeout: Option<Nanos>) -> Channel {
         let address = Some(([10, 0, 0, (op / 1_000_000) as u8], 1_u16).into());
         let connection = self.server.connect(Origin { address, ..Origin::default() });
         let (routes, require_leader) = (self.routes.clone(), op.is_multiple_of(16));
-        Channel { routes, connection, token, timeout, require_leader }
+        Channel { routes, connection, credentials, timeout, require_leader }
     }
 
     pub fn begin_call(&mut self, op: OpId, call: LocalBoxFuture<'static, ()>) {

@@ -5,7 +5,7 @@
 //! One operator task in the schedule consists of a few changes. Each change is requested until it is made, or
 //! until it certainly cannot be made.
 
-use crate::clients::operators::OrderOutcome;
+use crate::clients::operators::{MEMBER_EXISTS, MEMBER_NOT_FOUND, NOT_LEARNER, Order, OrderError, OrderOutcome};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::counters::FaultClass;
 use crate::engine::network::{MEMBERS_MAX, links};
@@ -21,9 +21,7 @@ use crate::member::timer::Job;
 use crate::setting::outline::Outline;
 use crate::setting::phase::Phase;
 use quorate_checker::history::OpId;
-use quorate_core::command::RequestError;
 use quorate_core::consensus::{Configuration, MembershipChange};
-use quorate_core::member::Body;
 use quorate_core::types::MemberId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -211,7 +209,7 @@ impl Operator {
         self.ops += 1;
         let op = OPERATOR_CLIENT * 1_000_000 + self.ops;
         scene.log(|| about!([member, op], "the operator asks {member}, operation {op}: {change}"));
-        scene.act(Action::Order { member, op, body: Body::Reconfigure(change) });
+        scene.act(Action::Order { member, op, order: Order::Change(change) });
         op
     }
 
@@ -296,12 +294,11 @@ impl Operator {
         let is_done = match outcome {
             Ok(_) => true,
             // An earlier attempt has made the change.
-            Err(RequestError::MemberExists | RequestError::NotLearner | RequestError::MemberNotFound) => true,
-            Err(RequestError::OutcomeUnknown { .. }) => {
+            Err(OrderError::Rejected(text)) => [MEMBER_EXISTS, NOT_LEARNER, MEMBER_NOT_FOUND].contains(&text.as_str()),
+            Err(OrderError::Unknown) => {
                 self.certain_from = scene.now + UNCERTAIN_PAUSE;
                 false
             }
-            Err(_) => false,
         };
 
         self.attempts += 1;

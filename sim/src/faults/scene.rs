@@ -1,5 +1,6 @@
 //! A fault reads the world through a scene, and leaves its actions there.
 
+use crate::clients::operators::Order;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::counters::FaultClass;
 use crate::engine::network::{Disturbance, Links};
@@ -80,7 +81,7 @@ pub(crate) enum Action {
     Order {
         member: usize,
         op: OpId,
-        body: Body,
+        order: Order,
     },
     /// Sends a request that is a part of the history.
     Put {

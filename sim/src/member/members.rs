@@ -117,7 +117,7 @@ pub(crate) fn index_of(member: MemberId) -> usize {
 
 /// The peer URLs of a member after the given number of moves.
 pub(crate) fn peer_urls(member: MemberId, moves: u64) -> Vec<String> {
-    vec![format!("http://n{member}.{moves}")]
+    vec![format!("http://n{member}.{moves}:2380")]
 }
 
 pub(crate) fn founders(members: usize) -> Vec<(MemberId, Vec<String>)> {

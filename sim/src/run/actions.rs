@@ -58,8 +58,8 @@ pub(super) fn execute(rooms: &mut Rooms, world: &mut World, actions: Vec<Action>
                 world.after(0, HostTimer::Arrive { to: index_of(envelope.to), envelope })
             }
             Action::Submit(member, body) => world.send_internal_request(member, body),
-            Action::Order { member, op, body } => {
-                rooms.with_clients(world, |clients| clients.order(member, op, body))
+            Action::Order { member, op, order } => {
+                rooms.with_clients(world, |clients| clients.order(member, op, order))
             }
             Action::Put { member, key } => _ = rooms.clients.sessions.put_as_world(world, member, key),
             Action::Read(member) => rooms.clients.sessions.read_as_world(world, member),

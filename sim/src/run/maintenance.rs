@@ -5,7 +5,7 @@
 //! The added members never start. The strict check of membership changes follows etcd's
 //! `--strict-reconfig-check`.
 
-use crate::clients::operators::OrderOutcome;
+use crate::clients::operators::{MEMBER_EXISTS, MEMBER_NOT_FOUND, Order, OrderError, OrderOutcome};
 use crate::clients::sessions::Sessions;
 use crate::engine::checker::Checker;
 use crate::engine::network::MEMBERS_MAX;
@@ -14,16 +14,24 @@ use crate::member::members::{Members, peer_urls};
 use crate::member::world::World;
 use crate::setting::phase::Phase;
 use quorate_checker::history::OpId;
-use quorate_core::command::{AlarmKind, Command, Put, RequestError, prepare};
+use quorate_core::command::AlarmKind;
 use quorate_core::consensus::MembershipChange::{self, Promote, Remove};
-use quorate_core::kv::auth::Caller;
-use quorate_core::member::Body;
 use quorate_core::types::MemberId;
-use quorate_core::types::entry::ChangeError;
+use quorate_web::proto::etcdserverpb as pb;
 use std::collections::VecDeque;
 
 /// Client number of the maintenance. It is part of every operation id.
 const CLIENT: u32 = 5_000;
+
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+const NOT_READY: &str = "etcdserver: can only promote a learner member which is in sync with leader";
+const NOT_ENOUGH_STARTED: &str = "etcdserver: re-configuration failed due to not enough started members";
+const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
+const NOT_LEADER: &str = "etcdserver: not leader";
+const BAD_TRANSFEREE: &str = "etcdserver: bad leader transferee";
+
+/// Success, or the text of an error.
+type Expected = Result<(), &'static str>;
 
 /// Whether this operation belongs to the maintenance.
 pub(crate) const fn is_op(op: OpId) -> bool {
@@ -40,7 +48,7 @@ pub(crate) struct Maintenance {
 #[derive(Debug)]
 enum Step {
     /// Sends a request that has exactly one correct response.
-    Ask { member: usize, text: String, body: Body, expected: Result<(), RequestError> },
+    Ask { member: usize, text: String, order: Order, expected: Expected },
     /// Pauses the process of a member.
     Pause(usize),
     /// Ends such a pause.
@@ -96,19 +104,19 @@ impl Maintenance {
 
     fn plan_oversized_put(&mut self, world: &mut World, voters: &[usize]) {
         let Some(quota_bytes) = world.parameters.member.quota_bytes else { return };
-        let put = Put { key: "large".into(), value: vec![0; quota_bytes as usize].into(), ..Put::default() };
-        let body = Body::Propose(prepare(Caller::Anonymous, &Command::Put(put)));
-        self.plan_request(world, voters, "put beyond the quota".into(), body, Err(RequestError::NoSpace));
+        let value = vec![0; quota_bytes as usize].into();
+        let order = Order::rpc("KV/Put", &pb::PutRequest { key: "large".into(), value, ..Default::default() });
+        self.plan_request(world, voters, "put beyond the quota".into(), order, Err(NO_SPACE));
         self.expects_alarm = true;
     }
 
     fn plan_learner(&mut self, world: &mut World, voters: &[usize]) {
         let learner = Self::add_absent_host(world);
         self.plan_change(world, voters, add(learner, true), Ok(()));
-        self.plan_change(world, voters, add(learner, true), Err(ChangeError::MemberExists));
-        self.plan_change(world, voters, Promote(learner), Err(ChangeError::LearnerNotReady));
+        self.plan_change(world, voters, add(learner, true), Err(MEMBER_EXISTS));
+        self.plan_change(world, voters, Promote(learner), Err(NOT_READY));
         self.plan_change(world, voters, Remove(learner), Ok(()));
-        self.plan_change(world, voters, add(learner, true), Err(ChangeError::MemberNotFound));
+        self.plan_change(world, voters, add(learner, true), Err(MEMBER_NOT_FOUND));
     }
 
     /// Adds voters until the running ones are the smallest majority. Then no change may shift the balance.
@@ -118,8 +126,8 @@ impl Maintenance {
             self.plan_change(world, voters, add(*member, false), Ok(()));
         }
         let (surplus, running) = (Self::add_absent_host(world), world.members[voters[0]].id);
-        self.plan_change(world, voters, add(surplus, false), Err(ChangeError::NotEnoughStarted));
-        self.plan_change(world, voters, Remove(running), Err(ChangeError::NotEnoughStarted));
+        self.plan_change(world, voters, add(surplus, false), Err(NOT_ENOUGH_STARTED));
+        self.plan_change(world, voters, Remove(running), Err(NOT_ENOUGH_STARTED));
         for member in added {
             self.plan_change(world, voters, Remove(member), Ok(()));
         }
@@ -128,12 +136,13 @@ impl Maintenance {
     fn plan_transfer(&mut self, world: &mut World, leader: usize, successor: usize) {
         let (target, stranger) = (world.members[successor].id, MemberId(MEMBERS_MAX as u64 + 1));
         for (member, target, expected) in [
-            (successor, target, Err(RequestError::NotLeader)),
-            (leader, stranger, Err(RequestError::BadLeaderTransferee)),
+            (successor, target, Err(NOT_LEADER)),
+            (leader, stranger, Err(BAD_TRANSFEREE)),
             (leader, target, Ok(())),
         ] {
             let text = format!("transfer the leadership to n{target}");
-            self.plan_request(world, &[member], text, Body::Transfer(target), expected);
+            let order = Order::rpc("Maintenance/MoveLeader", &pb::MoveLeaderRequest { target_id: target.0 });
+            self.plan_request(world, &[member], text, order, expected);
         }
         self.steps.push_back(Step::Wait);
     }
@@ -145,8 +154,8 @@ impl Maintenance {
         let answering: Vec<usize> = voters.iter().copied().filter(|voter| !silent.contains(voter)).collect();
         self.steps.extend(silent.iter().copied().map(Step::Pause).chain([Step::Wait]));
         let surplus = world.members.last().expect("the last absent host").id;
-        self.plan_change(world, &answering, add(surplus, true), Err(ChangeError::Unhealthy));
-        self.plan_change(world, &answering, Remove(world.members[leader].id), Err(ChangeError::Unhealthy));
+        self.plan_change(world, &answering, add(surplus, true), Err(UNHEALTHY));
+        self.plan_change(world, &answering, Remove(world.members[leader].id), Err(UNHEALTHY));
         self.steps.extend(silent.into_iter().map(Step::Resume));
     }
 
@@ -162,10 +171,10 @@ impl Maintenance {
         world: &mut World,
         at: &[usize],
         change: MembershipChange,
-        expected: Result<(), ChangeError>,
+        expected: Expected,
     ) {
         let text = change.to_string();
-        self.plan_request(world, at, text, Body::Reconfigure(change), expected.map_err(Into::into));
+        self.plan_request(world, at, text, Order::Change(change), expected);
     }
 
     /// Plans a request at a random one of the members `at`.
@@ -174,25 +183,25 @@ impl Maintenance {
         world: &mut World,
         at: &[usize],
         text: String,
-        body: Body,
-        expected: Result<(), RequestError>,
+        order: Order,
+        expected: Expected,
     ) {
         let member = *world.rng.pick(at);
-        self.steps.push_back(Step::Ask { member, text, body, expected });
+        self.steps.push_back(Step::Ask { member, text, order, expected });
     }
 
     /// Takes the next step. After the last one, the members must agree again. Returns the request to send, if any.
-    pub fn maintain(&mut self, world: &mut World, sessions: &mut Sessions) -> Option<(usize, OpId, Body)> {
+    pub fn maintain(&mut self, world: &mut World, sessions: &mut Sessions) -> Option<(usize, OpId, Order)> {
         let mut delay = 0;
         match self.steps.front() {
             None => {
                 world.after(0, Phase::Stopping);
                 return None;
             }
-            Some(Step::Ask { member, text, body, .. }) => {
-                let (member, body) = (*member, body.clone());
+            Some(Step::Ask { member, text, order, .. }) => {
+                let (member, order) = (*member, order.clone());
                 world.log(|| about!([member], "the operator asks {member} to {text}"));
-                return Some((member, sessions.next_world_op(CLIENT), body));
+                return Some((member, sessions.next_world_op(CLIENT), order));
             }
             Some(&Step::Pause(member)) => world.members[member].paused += 1,
             Some(&Step::Resume(member)) => world.members[member].paused -= 1,
@@ -208,9 +217,10 @@ impl Maintenance {
             unreachable!("only a request has a response")
         };
         let answer = outcome.clone().map(drop);
+        let expected = expected.map_err(|text| OrderError::Rejected(text.into()));
         if answer != expected {
             let [answer, expected] = [answer, expected]
-                .map(|result| result.map_or_else(|error| format!("{error:?}"), |()| "success".into()));
+                .map(|result| result.map_or_else(|error| error.to_string(), |()| "success".into()));
             let text = format!("was asked to {text}, and answers with {answer} instead of {expected}");
             world.verdict.blame(Checker::Maintenance, member, text);
         }

@@ -95,10 +95,10 @@ impl Phases<'_> {
             Phase::Converging => self.converge(),
             Phase::Measuring => self.rooms.measurement.resume(self.world, &mut self.rooms.clients.sessions),
             Phase::Maintaining => {
-                if let Some((member, op, body)) =
+                if let Some((member, op, order)) =
                     self.rooms.maintenance.maintain(self.world, &mut self.rooms.clients.sessions)
                 {
-                    self.rooms.with_clients(self.world, |clients| clients.order(member, op, body));
+                    self.rooms.with_clients(self.world, |clients| clients.order(member, op, order));
                 }
             }
             Phase::Judged => {

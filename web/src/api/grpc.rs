@@ -23,7 +23,7 @@ pub(crate) mod timeout;
 pub(crate) mod watch;
 pub(crate) mod watch_memory;
 
-pub(crate) use methods::{data_routes, routes};
+pub(crate) use methods::routes;
 pub use responses::ResponseBody;
 pub use routes::Routes;
 

@@ -2,7 +2,7 @@
 //! hashes run on blocking threads, one at a time, and correct passwords are remembered.
 
 use crate::limits::{Limits, connection::Connection, pool::Pool};
-use crate::runtime::spawn_blocking;
+use crate::runtime::{random_bytes, spawn_blocking};
 use quorate_core::command::RequestError;
 use ring::{hmac, rand::SystemRandom};
 use std::{
@@ -42,7 +42,8 @@ impl Passwords {
     ) -> Result<String, RequestError> {
         let cost = self.limits.options.bcrypt_cost;
         self.run_queued(connection, move || {
-            bcrypt::hash(password, cost).map_err(|_| RequestError::outcome_unknown(false))
+            let hash = bcrypt::hash_with_salt(password, cost, random_bytes());
+            hash.map(|hash| hash.format_for_version(bcrypt::Version::TwoB)).map_err(|_| RequestError::outcome_unknown(false))
         })
         .await?
     }

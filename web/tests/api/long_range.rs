@@ -108,6 +108,8 @@ async fn a_busy_member_sends_a_range_in_fewer_slices() {
             TASKS.set(TASKS.get() + 1);
             tokio::spawn(task);
         },
+        wall_time: std::time::SystemTime::now,
+        fill_random: |bytes| bytes.fill(1),
         sleep: |_| Box::pin(std::future::pending()),
     };
     runtime.replace_tokio();
@@ -129,6 +131,8 @@ async fn a_busy_member_gives_the_transport_fewer_frames_and_chunks() {
     let runtime = Runtime {
         now: || NOW.replace(NOW.get() + TICK.get()),
         spawn: |task| drop(tokio::spawn(task)),
+        wall_time: std::time::SystemTime::now,
+        fill_random: |bytes| bytes.fill(1),
         sleep: |_| Box::pin(std::future::pending()),
     };
     runtime.replace_tokio();

@@ -9,6 +9,7 @@ use crate::{
         authpb::{self, permission::Type},
         etcdserverpb as pb,
     },
+    runtime::random_bytes,
     service::{Call, Service},
 };
 use quorate_core::{
@@ -17,13 +18,11 @@ use quorate_core::{
     machine::View,
     types::KeyRange,
 };
-use ring::rand::{SecureRandom as _, SystemRandom};
 use std::sync::Arc;
 
 impl<B: Backend> Service<B> {
     pub(crate) async fn auth_enable(&self, call: &Call) -> Result<pb::AuthEnableResponse, ApiError> {
-        let mut token_key = vec![0; TOKEN_KEY_BYTES];
-        SystemRandom::new().fill(&mut token_key).expect("the system has random numbers");
+        let token_key = random_bytes::<TOKEN_KEY_BYTES>().to_vec();
         let change = AuthChange::Enable { token_key: token_key.into() };
         Ok(pb::AuthEnableResponse { header: self.change_auth(change, call).await? })
     }

@@ -23,13 +23,7 @@ use std::{pin::Pin, sync::Arc};
 
 pub(crate) fn routes<B: Backend>(service: Service<B>) -> Routes {
     let service = Arc::new(service);
-    Routes::new(&service, |rpc| data_method(&service, rpc).unwrap_or_else(|| other_method(&service, rpc)))
-}
-
-pub(crate) fn data_routes<B: Backend>(service: Service<B>) -> Routes {
-    let service = Arc::new(service);
-    let missing = || Method::OneRequest(Box::new(|_, _| Err(ApiError::UnknownMethod)));
-    Routes::new(&service, |rpc| data_method(&service, rpc).unwrap_or_else(missing))
+    Routes::new(&service, |rpc| method(&service, rpc))
 }
 
 /// An RPC with one request. The expression is its result, as [`Responses`].
@@ -57,9 +51,10 @@ macro_rules! keys {
     };
 }
 
-/// The RPCs for keys, leases and locks.
-fn data_method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Option<Method> {
-    Some(match rpc.name() {
+/// # Panics
+/// If an RPC of `proto/` has no row here.
+fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
+    match rpc.name() {
         "etcdserverpb.KV/Range" => keys!(service.range),
         "etcdserverpb.KV/RangeStream" => {
             rpc!(|service, request, call| service.range_stream(request, &call).await?)
@@ -100,14 +95,6 @@ fn data_method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Option<Meth
         }
         "v3electionpb.Election/Resign" => unary!(service.resign),
 
-        _ => return None,
-    })
-}
-
-/// # Panics
-/// If an RPC of `proto/` has no row here.
-fn other_method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
-    match rpc.name() {
         "etcdserverpb.Cluster/MemberAdd" => unary!(service.member_add),
         "etcdserverpb.Cluster/MemberRemove" => unary!(service.member_remove),
         "etcdserverpb.Cluster/MemberUpdate" => unary!(service.member_update),

@@ -4,6 +4,7 @@
 use crate::{
     api_error::ApiError,
     auth::tokens::keys::{self, Keys, SignMethod},
+    runtime::wall_time,
 };
 use jsonwebtoken::{DecodingKey, EncodingKey, Header, Validation};
 use quorate_core::kv::auth::AuthRevision;
@@ -82,7 +83,7 @@ impl JsonTokens {
     /// Issues a token for a user at the current auth revision.
     pub(super) fn issue(&self, name: &str, revision: AuthRevision) -> Result<String, ApiError> {
         let key = self.signing.as_ref().ok_or(ApiError::VerifyOnly)?;
-        let end = SystemTime::now() + self.ttl;
+        let end = wall_time() + self.ttl;
         let claims = json!({ "username": name, "revision": revision.0, "exp": seconds(end).floor() as u64 });
         let header = Header::new(self.validation.algorithms[0]);
         Ok(jsonwebtoken::encode(&header, &claims, key).expect("the key was validated"))
@@ -97,7 +98,7 @@ impl JsonTokens {
             reason = "a revision that is none is of long ago, or to come"
         )]
         let revision = AuthRevision(claims.revision as u64);
-        claims.are_valid_at(seconds(SystemTime::now())).then(|| (claims.username.clone(), revision))
+        claims.are_valid_at(seconds(wall_time())).then(|| (claims.username.clone(), revision))
     }
 
     /// Returns the claims of a token with a valid signature.
