@@ -24,7 +24,6 @@ use crate::run::run;
 use crate::run::simulation::Outcomes;
 use crate::seeds::seeds;
 use crate::setting::mix::Mix;
-use crate::setting::parameters::Parameters;
 use quorate_checker::history::{Outcome, Record, Refused};
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 

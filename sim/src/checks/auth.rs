@@ -16,7 +16,6 @@ use crate::setting::outline::Outline;
 use quorate_checker::history::OpId;
 use quorate_core::command::{ApplyError, Command, Range, decode_with_header};
 use quorate_core::kv::auth::Caller;
-use quorate_core::machine::ApplyObserver;
 use quorate_core::types::{KeyRange, LogIndex};
 use rules::{Rules, Verdict};
 use std::collections::{BTreeMap, BTreeSet};

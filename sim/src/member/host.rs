@@ -21,7 +21,6 @@ use quorate_core::types::{
 };
 use quorate_testkit::MemoryStore;
 use quorate_testkit::disk::SimDisk;
-use quorate_web::backend::Backend as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
