@@ -1,12 +1,15 @@
 //! Finds the mutations of one file.
 //!
 //! It skips code that is not part of the product's decisions: tests, checks of invariants, formatting,
-//! and constants. The arguments of macros are not parsed, so assertions are skipped, too.
+//! and constants. The arguments of macros other than `select!` are not parsed, so assertions are skipped, too.
 
-use crate::mutation::{Edit, Kind, Mutation};
+use crate::areas;
+use crate::mutation::{Edit, Function, Kind, Mutation};
 use std::{collections::BTreeMap, ops::RangeInclusive};
 use syn::{
-    Attribute, BinOp, Block, Expr, ExprBinary, ExprIf, ExprMethodCall, ReturnType, Signature, Stmt, UnOp,
+    Attribute, BinOp, Block, Expr, ExprBinary, ExprIf, ExprMethodCall, Pat, ReturnType, Signature, Stmt,
+    Token, UnOp,
+    parse::ParseStream,
     spanned::Spanned,
     visit::{self, Visit},
 };
@@ -17,7 +20,7 @@ const BOTH: &[bool] = &[true, false];
 
 /// Appends the mutations of a file to those of earlier files.
 pub fn find(file: &str, text: &str, found: &mut Vec<Mutation>) -> Result<(), String> {
-    let syntax = syn::parse_file(text).map_err(|error| format!("cannot parse core/src/{file}: {error}"))?;
+    let syntax = syn::parse_file(text).map_err(|error| format!("cannot parse {file}: {error}"))?;
     Finder { file, text, function: None, keys: BTreeMap::new(), found }.visit_file(&syntax);
     Ok(())
 }
@@ -25,7 +28,7 @@ pub fn find(file: &str, text: &str, found: &mut Vec<Mutation>) -> Result<(), Str
 struct Finder<'a> {
     file: &'a str,
     text: &'a str,
-    function: Option<(String, RangeInclusive<usize>)>,
+    function: Option<Function>,
     /// How often each key has occurred.
     keys: BTreeMap<String, usize>,
     found: &'a mut Vec<Mutation>,
@@ -36,6 +39,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
         match item {
             syn::Item::Fn(item) => self.function(&item.attrs, &item.sig, &item.block),
             syn::Item::Impl(inner) if !is_conditional(&inner.attrs) => visit::visit_item(self, item),
+            syn::Item::Trait(inner) if !is_conditional(&inner.attrs) => visit::visit_item(self, item),
             syn::Item::Mod(inner) if !is_conditional(&inner.attrs) => visit::visit_item(self, item),
             _ => {}
         }
@@ -44,6 +48,19 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     fn visit_impl_item(&mut self, item: &'ast syn::ImplItem) {
         if let syn::ImplItem::Fn(item) = item {
             self.function(&item.attrs, &item.sig, &item.block);
+        }
+    }
+
+    fn visit_trait_item(&mut self, item: &'ast syn::TraitItem) {
+        if let syn::TraitItem::Fn(syn::TraitItemFn { attrs, sig, default: Some(body), .. }) = item {
+            self.function(attrs, sig, body);
+        }
+    }
+
+    fn visit_macro(&mut self, call: &'ast syn::Macro) {
+        if self.code(&call.path) == "tokio::select" {
+            let parsed = call.parse_body_with(|input: ParseStream| self.select(input));
+            parsed.unwrap_or_else(|error| panic!("cannot parse a `select!` in {}: {error}", self.file));
         }
     }
 
@@ -95,12 +112,35 @@ impl<'a> Finder<'a> {
         let only_asserts = name.starts_with("check")
             && matches!(signature.output, ReturnType::Default)
             && !self.code(signature).contains("&mut");
-        if is_conditional(attributes) || signature.constness.is_some() || only_asserts || name == "fmt" {
+        if is_conditional(attributes) || only_asserts || name == "fmt" {
             return;
         }
-        let outer = self.function.replace((name, lines(body)));
+        let constness = signature.constness.as_ref().map(|keyword| keyword.span.byte_range());
+        let outer = self.function.replace(Function { name, lines: lines(body), constness });
         self.visit_block(body);
         self.function = outer;
+    }
+
+    /// Each branch is `pattern = future, if condition => handler` or `else => handler`.
+    fn select(&mut self, input: ParseStream) -> syn::Result<()> {
+        if input.peek2(Token![;]) {
+            let _biased: (syn::Ident, Token![;]) = (input.parse()?, input.parse()?);
+        }
+        while !input.is_empty() {
+            if input.parse::<Option<Token![else]>>()?.is_none() {
+                Pat::parse_multi(input)?;
+                input.parse::<Token![=]>()?;
+                self.visit_expr(&input.parse()?);
+            }
+            if input.parse::<Option<Token![,]>>()?.is_some() {
+                input.parse::<Token![if]>()?;
+                self.condition(&input.parse()?, BOTH);
+            }
+            input.parse::<Token![=>]>()?;
+            self.visit_expr(&Expr::parse_with_earlier_boundary_rule(input)?);
+            input.parse::<Option<Token![,]>>()?;
+        }
+        Ok(())
     }
 
     fn branch(&mut self, branch: &ExprIf) {
@@ -215,12 +255,14 @@ impl<'a> Finder<'a> {
     }
 
     fn add(&mut self, kind: Kind, node: &impl Spanned, edits: impl FnOnce(usize) -> Vec<Edit>) {
-        let Some((function, function_lines)) = self.function.clone() else { return };
+        let Some(function) = self.function.clone() else { return };
+        let Some(area) = areas::of(self.file, &function.name) else { return };
         let code = self.code(node).split_whitespace().collect::<Vec<_>>().join(" ").replace(" .", ".");
-        // The keys decide the sample, so they leave out the folder that only groups modules.
+        // Keys are cut, so those of the core leave out the folders that only group modules.
         let key = format!(
-            "{} {function} {}: {}",
-            self.file.trim_start_matches("kv/"),
+            "{} {} {}: {}",
+            self.file.trim_start_matches("core/src/").trim_start_matches("kv/"),
+            function.name,
             kind.name(),
             code.trim_end_matches(';')
         );
@@ -228,15 +270,9 @@ impl<'a> Finder<'a> {
         let ordinal = self.keys.entry(key.clone()).and_modify(|count| *count += 1).or_insert(1);
         let key = if *ordinal == 1 { key } else { format!("{key} #{ordinal}") };
         let (id, file) = (self.found.len(), self.file.to_owned());
-        self.found.push(Mutation {
-            id,
-            key,
-            kind,
-            file,
-            lines: lines(node),
-            function_lines,
-            edits: edits(id),
-        });
+        let mut edits = edits(id);
+        edits.extend(function.constness.clone().map(|keyword| Edit::Replace(keyword, String::new())));
+        self.found.push(Mutation { id, key, kind, area, file, lines: lines(node), function, edits });
     }
 
     fn code(&self, node: &impl Spanned) -> &'a str {
@@ -289,7 +325,7 @@ mod tests {
 
     fn mutations(text: &str) -> Vec<Mutation> {
         let mut found = Vec::new();
-        find("a.rs", text, &mut found).expect("valid Rust");
+        find("core/src/a.rs", text, &mut found).expect("valid Rust");
         found
     }
 
@@ -308,6 +344,12 @@ mod tests {
     }
 
     #[test]
+    fn a_function_with_switches_is_not_const() {
+        let text = "const fn f() { g(); h(); }";
+        assert!(rewrite(text, mutations(text).iter()).starts_with(" fn f() { if !"));
+    }
+
+    #[test]
     fn keys_are_unique_and_survive_new_lines() {
         let text = "fn f() { if a && let Some(b) = c { g(); g(); } }";
         let expected = ["true: a", "unmatched: let Some(b) = c", "drop: g()", "drop: g() #2"];
@@ -316,10 +358,16 @@ mod tests {
     }
 
     #[test]
+    fn the_branches_of_a_select_are_mutated() {
+        let text = "fn f() { tokio::select! { biased; a = b(), if c => { g(); } () = d() => e = 1, } }";
+        let expected = ["true: c", "false: c", "drop: g()", "drop: e = 1"];
+        assert_eq!(keys(text), expected.map(|key| format!("a.rs f {key}")));
+    }
+
+    #[test]
     fn only_decisions_of_the_product_are_mutated() {
         let text = "
             const A: bool = 1 < 2;
-            const fn constant() -> bool { a < b }
             fn check_order(&self) { g(a < b); }
             #[cfg(test)] mod tests { fn test() { g(); } }
             fn f() {

@@ -1,11 +1,13 @@
-//! Measures the simulator with generated mutations of the core: see docs/testing/mutants.md.
+//! Measures the simulator with generated mutations: see docs/testing/mutants.md.
 //!
 //! - `mutant`: the hand-written bugs in `sim/mutants`
+//! - `areas`: the code that is mutated
 //! - `finder`, `mutation`: the mutations of a file, and the edits that put each behind a switch
 //! - `workspace`: the mutated copy of the sources, and its one build
 //! - `batch`, `runner`: the choice of runs, and their processes
 //! - `report`, `explanations`: the results, and the reasons for survivors
 
+mod areas;
 mod batch;
 mod explanations;
 mod finder;
@@ -19,7 +21,7 @@ use crate::batch::Fates;
 use crate::mutation::Mutation;
 use crate::report::Row;
 use crate::runner::Runner;
-use crate::workspace::Workspace;
+use crate::workspace::{Build, Workspace};
 use anstream::{eprintln, print, println};
 use clap::Parser;
 use std::{
@@ -33,12 +35,11 @@ use std::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Mutations share a run only within a batch of this size. So the runs of a full batch do not depend on the
-/// size of the sample or on the sharding, and their results in the journal can be reused with the same
-/// `--jobs`.
+/// Mutations share a run only within a batch of this size. So the runs do not depend on the sharding, and
+/// their results in the journal can be reused with the same `--jobs`.
 const BATCH: usize = 250;
 
-/// Generate mutations of the core and report which of them the simulator finds
+/// Generate mutations of the simulated code and report which of them the simulator finds
 ///
 /// An interrupted campaign resumes with the same command.
 ///
@@ -48,7 +49,7 @@ const BATCH: usize = 250;
 struct Arguments {
     #[command(subcommand)]
     command: Option<Planted>,
-    /// Try only N mutations, the first in a fixed random order
+    /// Try only N mutations: the first that compile, in a fixed random order
     #[arg(long, value_name = "N")]
     sample: Option<usize>,
     /// Draw a fresh sample: each number gives another random order
@@ -113,15 +114,17 @@ fn campaign(arguments: &Arguments) -> Result<ExitCode, String> {
     }
     let survivors = workspace::read(&root().join("sim/mutate/survivors.txt"))?;
     let classes = explanations::parse(&survivors)?;
-    let mut workspace = Workspace::read(root())?;
-    let runner = Runner::new(workspace.build()?, &workspace.results.join("journal.txt"))?;
-    let fates = decide(&workspace.mutations, &runner, arguments)?;
+    let workspace = Workspace::read(root())?;
+    let order = draw(&workspace.mutations, arguments);
+    let Build { simulator, sample, results } =
+        workspace.build(order, arguments.sample.unwrap_or(usize::MAX))?;
+    let fates = decide(&sample, &Runner::new(simulator, &results.join("journal.txt"))?, arguments)?;
     let rows = workspace.mutations.iter().filter_map(|mutation| {
         let class = classes.get(mutation.key.as_str()).copied();
         Some(Row { mutation, fate: fates.get(&mutation.id)?.clone(), class })
     });
     let rows: Vec<Row> = rows.collect();
-    let file = workspace.results.join("report.tsv");
+    let file = results.join("report.tsv");
     workspace::write(&file, &rows.iter().map(Row::line).collect::<String>())?;
     rows.iter().filter(|row| row.is_unexplained()).for_each(|row| print!("{}", row.line()));
     print_obsolete(&classes, &workspace.mutations, &fates);
@@ -129,14 +132,14 @@ fn campaign(arguments: &Arguments) -> Result<ExitCode, String> {
     Ok(ExitCode::from(u8::from(rows.iter().any(Row::is_unexplained))))
 }
 
-fn decide(mutations: &[Mutation], runner: &Runner, arguments: &Arguments) -> Result<Fates, String> {
+fn decide(sample: &[usize], runner: &Runner, arguments: &Arguments) -> Result<Fates, String> {
     eprintln!("recording the mutations that {} seeds meet", arguments.seeds);
     let unmutated = in_parallel(0..arguments.seeds, arguments.jobs, |seed| {
         let outcome = runner.run(seed, &[])?;
         let error = |check| Err(format!("seed {seed} fails without a mutation: {check}"));
         outcome.failure.clone().map_or(Ok(outcome), error)
     })?;
-    let (sample, (part, parts)) = (sample(mutations, arguments), arguments.shard);
+    let (part, parts) = arguments.shard;
     let batches = sample.chunks(BATCH).skip(part).step_by(parts);
     // Every job gets a share of each batch, so that a small sample keeps all jobs busy, too.
     let shares: Vec<&[usize]> =
@@ -149,12 +152,12 @@ fn decide(mutations: &[Mutation], runner: &Runner, arguments: &Arguments) -> Res
 }
 
 /// The order depends only on the keys and the draw, so most of a sample stays the same when the code changes.
-fn sample(mutations: &[Mutation], arguments: &Arguments) -> Vec<usize> {
+fn draw<'a>(mutations: &'a [Mutation], arguments: &Arguments) -> Vec<&'a Mutation> {
     let is_chosen =
         |key: &str| arguments.only.is_empty() || arguments.only.iter().any(|text| key.contains(text));
     let mut chosen: Vec<&Mutation> = mutations.iter().filter(|mutation| is_chosen(&mutation.key)).collect();
     chosen.sort_by_cached_key(|mutation| xxh3_64_with_seed(mutation.key.as_bytes(), arguments.draw));
-    chosen.iter().take(arguments.sample.unwrap_or(usize::MAX)).map(|mutation| mutation.id).collect()
+    chosen
 }
 
 fn print_obsolete(classes: &BTreeMap<&str, &str>, mutations: &[Mutation], fates: &Fates) {

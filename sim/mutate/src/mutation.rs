@@ -1,4 +1,4 @@
-//! A small change of the core, and the edits that put it behind a switch.
+//! A small change of the code, and the edits that put it behind a switch.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -33,11 +33,20 @@ pub struct Mutation {
     /// File, function, kind and code. It has no line number, so it survives changes elsewhere in the file.
     pub key: String,
     pub kind: Kind,
-    /// Relative to `core/src`.
+    pub area: &'static str,
+    /// From the root of the repository.
     pub file: String,
     pub lines: RangeInclusive<usize>,
-    pub function_lines: RangeInclusive<usize>,
+    pub function: Function,
     pub edits: Vec<Edit>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Function {
+    pub name: String,
+    pub lines: RangeInclusive<usize>,
+    /// The position of the keyword `const`. A function with a switch loses it.
+    pub constness: Option<Range<usize>>,
 }
 
 /// Positions are bytes of the original file. No edit adds a line, so panics name the original lines.
@@ -59,10 +68,12 @@ pub fn apply<'a>(text: &str, edits: impl Iterator<Item = (usize, &'a Edit)>) -> 
     let ordered = edits.map(|(id, edit)| match edit {
         Edit::Close(at, new) => ((*at, 0, usize::MAX - id), *at, *new),
         Edit::Open(at, new) => ((*at, 1, id), *at, new.as_str()),
-        Edit::Replace(old, new) => ((old.start, 2, id), old.end, new.as_str()),
+        Edit::Replace(old, new) => ((old.start, 2, 0), old.end, new.as_str()),
     });
     let mut edits: Vec<_> = ordered.collect();
     edits.sort_unstable();
+    // All mutations of a `const` function remove the same keyword.
+    edits.dedup_by(|edit, previous| edit == previous && edit.0.1 == 2);
     let (mut rewritten, mut copied) = (String::new(), 0);
     for ((start, ..), end, new) in edits {
         rewritten.extend([&text[copied..start], new]);

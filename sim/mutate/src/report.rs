@@ -1,8 +1,8 @@
 //! The results of a campaign as text.
 
+use crate::areas::AREAS;
 use crate::batch::Fate;
 use crate::mutation::Mutation;
-use crate::workspace::MODULES;
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
@@ -31,15 +31,15 @@ impl Row<'_> {
             (None, 0) => "never met\t0\t-\t-".to_owned(),
             (None, tries) => format!("{survived}\t{tries}\t-\t{}", self.class.unwrap_or("unexplained")),
         };
-        format!("{fate}\t{id}\tcore/src/{file}:{}\t{key}\n", lines.start())
+        format!("{fate}\t{id}\t{file}:{}\t{key}\n", lines.start())
     }
 }
 
 pub fn summary(rows: &[Row], all: &[Mutation]) -> String {
     let mut text =
-        String::from("module     generated  sampled  killed  survived  same trace  never met  score\n");
-    for module in MODULES.into_iter().chain(["all"]) {
-        let belongs = |mutation: &Mutation| module == "all" || mutation.file.starts_with(module);
+        String::from("area       generated  sampled  killed  survived  same trace  never met  score\n");
+    for area in AREAS.iter().map(|(area, _)| *area).chain(["all"]) {
+        let belongs = |mutation: &Mutation| area == "all" || mutation.area == area;
         let generated = all.iter().filter(|mutation| belongs(mutation)).count();
         let own = || rows.iter().filter(|row| belongs(row.mutation));
         let (sampled, survived) = (own().count(), own().filter(|row| row.has_survived()).count());
@@ -48,10 +48,10 @@ pub fn summary(rows: &[Row], all: &[Mutation]) -> String {
         let changing = own().filter(|row| row.has_survived() && row.fate.changes_trace).count();
         let same = survived - changing;
         let score = (100 * killed).checked_div(sampled).map_or("-".into(), |score| format!("{score} %"));
-        text += &format!("{module:<10} {generated:>9} {sampled:>8} {killed:>7} ");
+        text += &format!("{area:<10} {generated:>9} {sampled:>8} {killed:>7} ");
         text += &format!("{changing:>9} {same:>11} {never:>10} {score:>6}\n");
     }
-    text += "score: the killed share of all sampled mutations\n";
+    text += "score: the killed share of all sampled mutations, including those that were never met\n";
     let killed =
         || rows.iter().filter_map(|row| Some((row.fate.tries, row.fate.killed.as_ref()?.1.as_str())));
     let mut tries: Vec<usize> = killed().map(|(tries, _)| tries).collect();

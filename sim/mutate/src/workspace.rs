@@ -1,11 +1,11 @@
-//! The mutated copy of the core, the handlers and the simulator. One build of it has the switches of all mutations.
+//! The mutated copy of the sources. One build of it has the switches of a whole sample, or of all mutants.
 
 use crate::finder;
 use crate::mutant::Mutant;
 use crate::mutation::{Kind, Mutation, apply, rewrite};
 use anstream::eprintln;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs, io,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
@@ -13,9 +13,6 @@ use std::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-pub const MODULES: [&str; 6] = ["consensus", "wal", "kv/lease", "watch", "kv/mvcc", "member"];
-/// Files of these modules that serve only tests, traces and the simulator.
-const SKIPPED: [&str; 4] = ["tests.rs", "/tests/", "/display.rs", "mvcc/rot.rs"];
 /// The sources of the simulator and the property tests, besides the manifest and the lock file of the workspace.
 const COPIED: [&str; 18] = [
     "core/Cargo.toml",
@@ -40,8 +37,6 @@ const COPIED: [&str; 18] = [
 /// The copy has the profile of this tool, so `cargo run --release -p mutate` runs an optimised simulator.
 const PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "release" };
 const PROGRAMS: &str = if cfg!(debug_assertions) { "target/debug" } else { "target/release" };
-/// Each failed build removes the mutations that the compiler rejects.
-const BUILDS_MAX: usize = 8;
 
 #[derive(Debug)]
 pub struct Workspace {
@@ -49,80 +44,86 @@ pub struct Workspace {
     /// The text of each file before the mutations, by its path from the root.
     files: BTreeMap<String, String>,
     pub mutations: Vec<Mutation>,
-    /// The directory for results. Its name is a hash of the sources, the mutations and the profile.
+}
+
+#[derive(Debug)]
+pub struct Build {
+    pub simulator: PathBuf,
+    /// The numbers of the switches that the simulator has, in the order of the draw.
+    pub sample: Vec<usize>,
+    /// The directory for results. Its name is a hash of the sources, the sample and the profile.
     pub results: PathBuf,
 }
 
 impl Workspace {
     pub fn read(root: &Path) -> Result<Self, String> {
         let files = sources(root, &[]).map_err(|error| format!("cannot read {}: {error}", root.display()))?;
-        let (mut mutations, mut hash) = (Vec::new(), Xxh3::new());
-        for (path, text) in &files {
-            hash.update(text.as_bytes());
-            let Some(file) = path.strip_prefix("core/src/") else { continue };
-            let is_mutated = MODULES.iter().any(|module| file.starts_with(module));
-            if is_mutated && !SKIPPED.iter().any(|part| file.contains(part)) {
-                finder::find(file, text, &mut mutations)?;
-            }
+        let mut mutations = Vec::new();
+        for (path, text) in files.iter().filter(|(path, _)| path.ends_with(".rs")) {
+            finder::find(path, text, &mut mutations)?;
         }
-        mutations.iter().for_each(|mutation| hash.update(mutation.key.as_bytes()));
-        hash.update(PROFILE.as_bytes());
-        let results = root.join(format!("target/mutate/{:016x}", hash.digest()));
-        Ok(Self { root: root.to_owned(), files, mutations, results })
+        Ok(Self { root: root.to_owned(), files, mutations })
     }
 
-    /// Builds the simulator and returns its path. Removes the mutations that do not compile.
-    pub fn build(&mut self) -> Result<PathBuf, String> {
-        let (copy, record) = (self.root.join("target/mutate/copy"), self.results.join("rejected.txt"));
-        let known = fs::read_to_string(&record).unwrap_or_default();
-        let mut rejected: BTreeSet<String> = known.lines().map(str::to_owned).collect();
-        // The same versions of the dependencies. Cargo removes the unused ones from the copy.
-        write(&copy.join("Cargo.lock"), &read(&self.root.join("Cargo.lock"))?)?;
-        for _ in 0..BUILDS_MAX {
-            self.mutations.retain(|mutation| !rejected.contains(&mutation.key));
-            write(&record, &rejected.iter().map(|key| format!("{key}\n")).collect::<String>())?;
-            self.write_copy(&copy)?;
-            eprintln!("building the simulator with {} mutations", self.mutations.len());
-            let Some(errors) = compile(&copy, "sim")? else { return Ok(copy.join(PROGRAMS).join("sim")) };
-            let blamed: Vec<_> = errors.lines().flat_map(|error| blame(&self.mutations, error)).collect();
+    /// Builds the simulator with the first `size` mutations of `order` that the compiler accepts.
+    pub fn build(&self, mut order: Vec<&Mutation>, size: usize) -> Result<Build, String> {
+        let mut hash = Xxh3::new();
+        self.files.values().for_each(|text| hash.update(text.as_bytes()));
+        order.iter().for_each(|mutation| hash.update(mutation.key.as_bytes()));
+        hash.update(format!("{size} {PROFILE}").as_bytes());
+        let results = self.root.join(format!("target/mutate/{:016x}", hash.digest()));
+        // With this record, a resumed campaign writes the same copy at once, and builds nothing.
+        let record = results.join("rejected.txt");
+        let mut rejected = fs::read_to_string(&record).unwrap_or_default();
+        loop {
+            write(&record, &rejected)?;
+            order.retain(|mutation| !rejected.lines().any(|key| key == mutation.key));
+            let sample = &order[..size.min(order.len())];
+            let mutated = self.files.iter().map(|(path, text)| {
+                (
+                    path.clone(),
+                    rewrite(text, sample.iter().copied().filter(|mutation| mutation.file == *path)),
+                )
+            });
+            let copy = write_copy(&self.root, "copy", &mutated.collect())?;
+            eprintln!("checking that {} mutations compile", sample.len());
+            let Some(errors) = cargo(&copy, &["check", "--keep-going", "-p", "sim"])? else {
+                let simulator = build(&copy, "sim", &[])?.join("sim");
+                return Ok(Build {
+                    simulator,
+                    sample: sample.iter().map(|mutation| mutation.id).collect(),
+                    results,
+                });
+            };
+            let blamed: Vec<_> = errors.lines().flat_map(|error| blame(sample, error)).collect();
             if blamed.is_empty() {
-                return Err(format!("cannot build the simulator in {}:\n{errors}", copy.display()));
+                return Err(format!("cannot build `sim` in {}:\n{errors}", copy.display()));
             }
-            rejected.extend(blamed.into_iter().map(|mutation| mutation.key.clone()));
+            rejected.extend(blamed.into_iter().map(|mutation| format!("{}\n", mutation.key)));
         }
-        Err(format!("{} still has errors after {BUILDS_MAX} builds", copy.display()))
-    }
-
-    fn write_copy(&self, copy: &Path) -> Result<(), String> {
-        self.files.iter().try_for_each(|(path, text)| {
-            let file = path.strip_prefix("core/src/");
-            let own = self.mutations.iter().filter(|mutation| Some(mutation.file.as_str()) == file);
-            write(&copy.join(path), &rewrite(text, own))
-        })
     }
 }
 
 /// Builds the simulator with the switches of all hand-written mutants, and returns its path. With the variable
 /// `MUTATE_FEW_SEEDS`, it builds in less than half the time, and runs a third as fast.
 pub fn build_with_mutants(root: &Path) -> Result<PathBuf, String> {
-    let mut files = with_mutants(root)?;
-    if std::env::var_os("MUTATE_FEW_SEEDS").is_some() {
-        files.entry("Cargo.toml".into()).and_modify(|text| {
-            for package in ["quorate-core", "quorate-testkit", "sim"] {
-                *text = text.replace(&format!("\n{package}.opt-level = \"s\""), "");
-            }
-        });
-    }
-    Ok(build(root, "planted", "sim", &files)?.join("sim"))
+    let unoptimised = [
+        "--config=profile.dev.package.quorate-core.opt-level=0",
+        "--config=profile.dev.package.quorate-testkit.opt-level=0",
+        "--config=profile.dev.package.sim.opt-level=0",
+    ];
+    let options = if std::env::var_os("MUTATE_FEW_SEEDS").is_some() { &unoptimised[..] } else { &[] };
+    Ok(build(&write_copy(root, "planted", &with_mutants(root)?)?, "sim", options)?.join("sim"))
 }
 
 /// Builds `quorate` with these switches. Returns a folder with a script for each mutant, which runs the program
 /// with this mutant planted.
 pub fn build_members(root: &Path) -> Result<PathBuf, String> {
-    let mut files = with_mutants(root)?;
-    files.extend(read_all(root, &["node"]).map_err(|error| format!("cannot read node: {error}"))?);
+    let mut files = read_all(root, &["node"]).map_err(|error| format!("cannot read node: {error}"))?;
+    // This replaces the files of `node/wire` with those that have switches.
+    files.extend(with_mutants(root)?);
     files.entry("Cargo.toml".into()).and_modify(|text| *text = with_only("node/program", text));
-    build(root, "node", "node", &files)?;
+    build(&write_copy(root, "node", &files)?, "node", &[])?;
     let folder = root.join("target/mutate/members");
     for (switch, mutant) in Mutant::read_all(root)?.iter().enumerate() {
         let script = folder.join(&mutant.name);
@@ -138,18 +139,19 @@ pub fn build_members(root: &Path) -> Result<PathBuf, String> {
     Ok(folder)
 }
 
-/// Writes a copy below `target/mutate`, and builds one package of it. Returns the folder with the programs.
-fn build(
-    root: &Path,
-    copy: &str,
-    package: &str,
-    files: &BTreeMap<String, String>,
-) -> Result<PathBuf, String> {
-    let copy = root.join("target/mutate").join(copy);
+/// Writes a copy below `target/mutate`, and returns its path.
+fn write_copy(root: &Path, name: &str, files: &BTreeMap<String, String>) -> Result<PathBuf, String> {
+    let copy = root.join("target/mutate").join(name);
+    // The same versions of the dependencies. Cargo removes the unused ones from the copy.
     write(&copy.join("Cargo.lock"), &read(&root.join("Cargo.lock"))?)?;
     files.iter().try_for_each(|(path, text)| write(&copy.join(path), text))?;
-    eprintln!("building `{package}` with all mutants; this takes minutes after a change of the sources");
-    match compile(&copy, package)? {
+    Ok(copy)
+}
+
+/// Builds one package of a copy. Returns the folder with the programs.
+fn build(copy: &Path, package: &str, options: &[&str]) -> Result<PathBuf, String> {
+    eprintln!("building `{package}` with the switches; this takes minutes after a change of the sources");
+    match cargo(copy, &[&["build", "-p", package], options].concat())? {
         Some(errors) => Err(format!("cannot build `{package}` in {}:\n{errors}", copy.display())),
         None => Ok(copy.join(PROGRAMS)),
     }
@@ -217,20 +219,22 @@ fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, Strin
     files
         .entry("core/src/lib.rs".into())
         .and_modify(|text| *text = format!("#![allow(warnings)] {text}pub mod switches;\n"));
-    files
-        .entry("web/src/lib.rs".into())
-        .and_modify(|text| *text = format!("#![allow(warnings)] {text}use quorate_core::switches;\n"));
+    for file in ["node/wire/src/lib.rs", "web/src/lib.rs"] {
+        files
+            .entry(file.into())
+            .and_modify(|text| *text = format!("#![allow(warnings)] {text}use quorate_core::switches;\n"));
+    }
     files.entry("sim/src/main.rs".into()).and_modify(|text| {
         *text = text.replace("campaign::main(None)", "entry::main()") + "mod entry;\n";
     });
     Ok(files)
 }
 
-/// Returns the compiler's messages if the build fails.
-fn compile(copy: &Path, package: &str) -> Result<Option<String>, String> {
+/// Returns the compiler's messages if the command fails.
+fn cargo(copy: &Path, arguments: &[&str]) -> Result<Option<String>, String> {
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-        .args(["build", "--quiet", "-p", package, "--message-format", "short", "--target-dir", "target"])
-        .args(["--profile", PROFILE])
+        .args(arguments)
+        .args(["--quiet", "--message-format", "short", "--target-dir", "target", "--profile", PROFILE])
         .current_dir(copy)
         .output()
         .map_err(|error| format!("cannot start cargo: {error}"))?;
@@ -240,18 +244,25 @@ fn compile(copy: &Path, package: &str) -> Result<Option<String>, String> {
 /// The mutations that may have caused an error. A wrong type comes from a switch on the same line. Other
 /// errors come from a move or a borrow that has become conditional, anywhere in the function. If the suspects
 /// are of several kinds, only those of the last kind in the order of [`Kind`] are returned, because later
-/// kinds fail to compile more often.
-fn blame<'a>(mutations: &'a [Mutation], error: &str) -> Vec<&'a Mutation> {
-    let mut parts = error.trim_start_matches("core/src/").split(':');
+/// kinds fail to compile more often. A function that is no longer `const` causes an error at its caller.
+fn blame<'a>(mutations: &[&'a Mutation], error: &str) -> Vec<&'a Mutation> {
+    if let Some((_, call)) = error.split_once("error[E0015]: cannot call non-const") {
+        let words = || call.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        let is_called = |mutation: &&Mutation| {
+            mutation.function.constness.is_some() && words().any(|word| word == mutation.function.name)
+        };
+        return mutations.iter().copied().filter(is_called).collect();
+    }
+    let mut parts = error.split(':');
     let (file, line) = (parts.next(), parts.next().and_then(|line| line.parse().ok()).unwrap_or(0));
     let has_wrong_type = error.contains("error[E0277]") || error.contains("error[E0308]");
     let is_suspect = |mutation: &&Mutation| match mutation.kind {
         _ if Some(mutation.file.as_str()) != file || !error.contains(": error") => false,
         Kind::Boundary | Kind::Swap | Kind::Same => has_wrong_type && mutation.lines.contains(&line),
-        Kind::Drop | Kind::Unmatched => !has_wrong_type && mutation.function_lines.contains(&line),
+        Kind::Drop | Kind::Unmatched => !has_wrong_type && mutation.function.lines.contains(&line),
         Kind::Forced(_) | Kind::Zero => false,
     };
-    let suspects = || mutations.iter().filter(is_suspect);
+    let suspects = || mutations.iter().copied().filter(is_suspect);
     let kind = suspects().map(|mutation| mutation.kind).max();
     suspects().filter(|mutation| Some(mutation.kind) == kind).collect()
 }

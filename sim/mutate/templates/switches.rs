@@ -2,7 +2,7 @@
 
 extern crate std;
 
-use crate::types;
+use crate::{kv::auth::AuthRevision, types::*};
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 pub const MUTATIONS_MAX: usize = 16_384;
@@ -51,13 +51,13 @@ fn meet(id: usize) -> bool {
 }
 
 #[inline(always)]
-pub(crate) fn forced(id: usize, to: bool, value: bool) -> bool {
+pub fn forced(id: usize, to: bool, value: bool) -> bool {
     if value != to && hit(id) { to } else { value }
 }
 
 /// `<` and `<=` differ only for equal operands, and so do `>` and `>=`.
 #[inline(always)]
-pub(crate) fn boundary<T: PartialEq>(
+pub fn boundary<T: PartialEq>(
     id: usize,
     compare: impl Fn(&T, &T) -> bool,
     left: &T,
@@ -67,23 +67,23 @@ pub(crate) fn boundary<T: PartialEq>(
 }
 
 #[inline(always)]
-pub(crate) fn extreme<T: Ord>(id: usize, is_max: bool, left: T, right: T) -> T {
+pub fn extreme<T: Ord>(id: usize, is_max: bool, left: T, right: T) -> T {
     let is_swapped = ARMED[id].load(Relaxed) && left != right && meet(id);
     if is_max != is_swapped { left.max(right) } else { left.min(right) }
 }
 
 #[inline(always)]
-pub(crate) fn uncounted<T: Counter>(id: usize, next: T) -> T {
+pub fn uncounted<T: Counter>(id: usize, next: T) -> T {
     if hit(id) { next.before() } else { next }
 }
 
-pub(crate) trait Counter {
+pub trait Counter {
     fn before(self) -> Self;
 }
 
 macro_rules! counters {
     ($($name:ident),+) => {
-        $(impl Counter for types::$name {
+        $(impl Counter for $name {
             fn before(self) -> Self {
                 Self(self.0 - 1)
             }
@@ -91,4 +91,5 @@ macro_rules! counters {
     };
 }
 
-counters!(Term, LogIndex, Revision, WatchId, Incarnation, WriteNumber, BatchNumber, StateNumber, SegmentId);
+counters!(Term, LogIndex, Revision, AuthRevision, WatchId, Incarnation);
+counters!(WriteNumber, BatchNumber, StateNumber, SegmentId);
