@@ -29,6 +29,28 @@ macro_rules! test_assert {
     };
 }
 
+/// A threshold that no client may notice, such as the size of a batch: `knob!(NAME, SMALL)` is the constant `NAME`.
+/// Only in some runs of the simulator, it is `SMALL`, so that their few keys cross the threshold, too.
+#[cfg(not(feature = "test-hooks"))]
+#[macro_export]
+macro_rules! knob {
+    ($name:ident, $small:expr) => {
+        $name
+    };
+}
+
+/// A threshold that is `$small` in some runs of the simulator, and otherwise the constant `$name`.
+#[cfg(feature = "test-hooks")]
+#[macro_export]
+macro_rules! knob {
+    ($name:ident, $small:expr) => {
+        if $crate::knobs::is_small(const { $crate::knobs::bit(stringify!($name)) }) { $small } else { $name }
+    };
+}
+
+#[cfg(feature = "test-hooks")]
+pub use quorate_knobs as knobs;
+
 pub mod cluster;
 pub mod command;
 pub mod consensus;

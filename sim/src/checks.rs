@@ -9,6 +9,7 @@ pub mod counters;
 pub mod digests;
 pub mod effort;
 pub mod ensure;
+pub mod errors;
 pub mod health;
 pub mod history;
 pub mod inspection;
@@ -16,6 +17,7 @@ pub mod invariants;
 pub mod leases;
 pub mod locks;
 pub mod operators;
+pub mod power_cut;
 pub mod quota;
 pub mod rebuild;
 pub mod recovered;
@@ -41,10 +43,12 @@ fn all(world: &World) -> Vec<Box<dyn Check>> {
         Box::<cluster_time::ClusterTimeCheck>::default(),
         Box::<digests::DigestChecks>::default(),
         Box::<effort::EffortChecks>::default(),
+        Box::<errors::ErrorChecks>::default(),
         Box::new(health::HealthChecks),
         Box::new(leases::LeaseChecks::new(world)),
         Box::<locks::LockChecks>::default(),
         Box::<operators::OperatorChecks>::default(),
+        Box::<power_cut::PowerCutCheck>::default(),
         Box::<quota::QuotaCheck>::default(),
         Box::<rebuild::RebuildChecks>::default(),
         Box::<repair::RepairChecks>::default(),

@@ -13,6 +13,7 @@ pub mod event;
 pub mod frontend;
 pub mod handlers;
 pub mod hub;
+pub mod leases;
 pub mod lock_calls;
 pub mod locks;
 pub mod operators;

@@ -59,6 +59,8 @@ pub fn run(schedule: &Schedule, ignored: Option<Checker>, log: Option<SharedTrac
             });
             // The second world begins before the end of the first, so it needs a new clock.
             let mut outcomes = check_recorded(block_on(seed, first.recover(remains, ignored, log)), ignored);
+            // The site must be the same run as with `--sites`.
+            quorate_core::knobs::make_small(0);
             outcomes.violation =
                 outcomes.violation.or_else(|| site::run(seed).filter(|found| Some(found.checker) != ignored));
             outcomes

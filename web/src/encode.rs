@@ -16,6 +16,7 @@ use crate::{
 };
 use bytes::Bytes;
 use fields::Field;
+use quorate_core::knob;
 use quorate_core::{
     command::{DeleteRangeReply, OpReply, PutReply, RangeReply, TxnReply},
     kv::mvcc::{EncodedKeyValue, EventKind, Unread},
@@ -110,7 +111,7 @@ impl Message {
         head: pb::WatchResponse,
         response: WatchResponse,
     ) -> Result<Self, ApiError> {
-        let is_small = response.bytes() <= EVENTS_BYTES;
+        let is_small = response.bytes() <= knob!(EVENTS_BYTES, 250);
         let capacity = if is_small { response.bytes() } else { 0 };
         let is_whole = format == Format::Json && response.bytes() <= WHOLE_LINE_BYTES;
         let fields = |message: &mut Self| {

@@ -30,6 +30,7 @@ use actix_web::{
 };
 use bytes::Bytes;
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use quorate_core::knob;
 use quorate_core::{
     command::{Command, Proposable, Reply, RequestError, growth_bytes, validate},
     kv::auth::{Auth, Caller},
@@ -324,7 +325,7 @@ impl<B: Backend> Service<B> {
         let limits = self.server.limits();
         let connection = call.connection.as_ref();
         let reserved = match usize::try_from(bytes.saturating_mul(COPIES)).unwrap_or(usize::MAX) {
-            _ if bytes <= UNCOUNTED_BYTES as u64 => return Ok(ResponsePermit::default()),
+            _ if bytes <= knob!(UNCOUNTED_BYTES, 100) as u64 => return Ok(ResponsePermit::default()),
             bytes @ ..=WHOLE_RESPONSE_BYTES => {
                 call.unless_left(limits.reserve_response(connection, bytes, bytes as u64)).await?
             }
@@ -369,7 +370,7 @@ impl<B: Backend> Service<B> {
         let counted = written.max(limits.options.proposal_bytes / PROPOSALS_MAX);
         // Small writes wait as long for the values that all members read as for those that they write.
         let large_bytes =
-            Some(written.max(compared_bytes as usize)).filter(|bytes| *bytes > LARGE_WRITE_BYTES);
+            Some(written.max(compared_bytes as usize)).filter(|bytes| *bytes > knob!(LARGE_WRITE_BYTES, 500));
         let must_wait = (large_bytes.is_some() || !pending.try_resize(counted)) && is_allowed();
         let _place = match must_wait {
             true => match Box::pin(self.wait_to_propose(large_bytes, pending, counted, call)).await {
@@ -470,7 +471,7 @@ impl<B: Backend> Service<B> {
         call: &Call,
         read: impl FnOnce(&View<B::Reader>) -> Result<T, RequestError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        if bytes <= INLINE_BYTES {
+        if bytes <= knob!(INLINE_BYTES, 300) {
             return Ok(read(&view)?);
         }
         Ok(call.in_turns(&self.server, u64::MAX, Box::pin(async move { read(&view) })).await??)

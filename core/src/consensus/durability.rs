@@ -202,7 +202,7 @@ impl Durability {
     }
 
     fn may_seal(&self) -> bool {
-        !self.failed && self.outstanding.len() < OUTSTANDING_WRITES_MAX
+        !self.failed && self.outstanding.len() < knob!(OUTSTANDING_WRITES_MAX, 2)
     }
 
     /// Ends the current write. `end` is the last entry in it or in an earlier one.

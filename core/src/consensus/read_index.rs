@@ -133,7 +133,7 @@ impl Shared {
     pub(super) fn ask_for_reads(&mut self, out: &mut Vec<ConsensusEffect>) {
         let Some(leader) = self.leader.filter(|_| !self.reads.unsent.is_empty()) else { return };
         let unsent: Vec<_> = self.reads.unsent.drain(..).collect();
-        for chunk in unsent.chunks(READS_PER_MESSAGE) {
+        for chunk in unsent.chunks(knob!(READS_PER_MESSAGE, 1)) {
             self.reads.sent.extend(chunk.iter().map(|&(since, read)| (read, since)));
             let reads = chunk.iter().map(|&(_, read)| read).collect();
             self.send(leader, ReadMessage::Request(reads), out);

@@ -100,7 +100,7 @@ impl Space {
             let key = path.key();
             let own = self.nodes.get_entry(&key[..]).into_iter();
             let mut shown = own.chain(self.nodes_in(&key)).map(|(key, node)| node.measure(key).bytes);
-            let bytes = shown.by_ref().take(MEASURED_MAX).sum();
+            let bytes = shown.by_ref().take(knob!(MEASURED_MAX, 2)).sum();
             if shown.next().is_none() {
                 return bytes;
             }

@@ -557,7 +557,7 @@ impl Planner {
             self.spares.pop_back();
             self.ops.extend([WalOp::Remove { segment }, WalOp::SyncDirectory]);
         }
-        for _ in 0..self.log.releasable(self.released).min(RETIRED_PER_WRITE) {
+        for _ in 0..self.log.releasable(self.released).min(knob!(RETIRED_PER_WRITE, 1)) {
             let Some(old) = self.log.pop() else { break };
             let is_reusable = old.length == self.settings.segment_bytes && Some(old.id) > self.damaged;
             if is_reusable && self.spares.len() < self.spares_max() {

@@ -85,7 +85,7 @@ impl Undrained {
     pub fn large_bytes(self, limits: &HubLimits) -> usize {
         /// A stream may hold this much in any case, because reading it later costs more.
         const SMALL_BYTES: usize = 16 << 10;
-        limits.large_bytes.min(self.stream_limit(limits).max(SMALL_BYTES))
+        limits.large_bytes.min(self.stream_limit(limits).max(knob!(SMALL_BYTES, 100)))
     }
 }
 

@@ -169,7 +169,7 @@ impl UnreadEvents {
                 wanted.push((event, previous.is_some()));
             }
             let is_full = wanted_bytes >= rest.bytes.min(bytes) || work_bytes >= bytes;
-            if is_full || visited == CHUNK_EVENTS_MAX {
+            if is_full || visited == knob!(CHUNK_EVENTS_MAX, 2) {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())

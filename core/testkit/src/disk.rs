@@ -190,6 +190,17 @@ impl SimDisk {
             .collect()
     }
 
+    /// The segments after a power failure that loses all unsynced sectors. The unsynced changes of the directory are
+    /// all kept (`keeps_names`), or all lost.
+    pub fn durable_segments(&self, keeps_names: bool) -> Vec<(SegmentId, Bytes)> {
+        let names = if keeps_names { &self.names } else { &self.durable_names };
+        let read = |file: &File| {
+            File { length: file.length, durable: file.durable.clone(), ..File::default() }
+                .read(0, file.length)
+        };
+        names.iter().map(|(segment, file)| (*segment, read(&self.files[file]))).collect()
+    }
+
     /// Reads all segments, as a starting member does.
     ///
     /// # Errors

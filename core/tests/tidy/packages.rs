@@ -26,7 +26,7 @@ const UNREACHABLE: [(&str, &[&str]); 6] = [
     ("quorate-web", &["quorate-node", "madsim", "quorate-checker"]),
     ("chaos", &["madsim", "sim"]),
     ("sim", &["quorate-node", "fjall"]),
-    ("node", &["madsim", "sim", "quorate-checker", "quorate-testkit"]),
+    ("node", &["madsim", "sim", "quorate-checker", "quorate-knobs", "quorate-testkit"]),
 ];
 
 /// The packages that `cargo tree` lists with these arguments, each with its features.

@@ -2,6 +2,7 @@
 
 use crate::hello::{HelloReply, PROTOCOL};
 use bytes::{Buf, BytesMut};
+use quorate_core::knob;
 use quorate_core::{
     command::COMMAND_BYTES,
     consensus::{Envelope, ForwardMessage, Message},
@@ -82,7 +83,7 @@ impl FrameBuffer {
     pub fn take<T: DeserializeOwned>(&mut self, limit: usize) -> Result<(T, usize), FrameError> {
         let (body, taken) = codec::decode(PROTOCOL, &self.bytes, limit)?;
         self.bytes.advance(taken);
-        if self.bytes.is_empty() && taken > LARGE_FRAME_BYTES {
+        if self.bytes.is_empty() && taken > knob!(LARGE_FRAME_BYTES, 200) {
             self.bytes = BytesMut::new();
         }
         Ok((body, taken))
@@ -93,6 +94,6 @@ impl FrameBuffer {
     #[inline]
     pub fn reserve(&mut self, needed: usize) {
         let missing = (needed - self.bytes.len()).max(READ_BYTES);
-        self.bytes.reserve(missing.min(self.bytes.len().max(LARGE_FRAME_BYTES)));
+        self.bytes.reserve(missing.min(self.bytes.len().max(knob!(LARGE_FRAME_BYTES, 200))));
     }
 }

@@ -2,6 +2,7 @@
 //! oldest message instead of growing or blocking.
 
 use quorate_core::consensus::{Envelope, ForwardMessage, Message, Proposal};
+use quorate_core::knob;
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, PoisonError},
@@ -44,7 +45,7 @@ fn split(proposals: Vec<Proposal>) -> Vec<Vec<Proposal>> {
     let mut parts = vec![Vec::new()];
     let mut bytes = 0;
     for proposal in proposals {
-        if bytes > 0 && bytes + proposal.command.len() > FORWARD_BYTES {
+        if bytes > 0 && bytes + proposal.command.len() > knob!(FORWARD_BYTES, 100) {
             parts.push(Vec::new());
             bytes = 0;
         }

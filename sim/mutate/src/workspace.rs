@@ -14,10 +14,11 @@ use std::{
 use xxhash_rust::xxh3::Xxh3;
 
 /// The sources of the simulator and the property tests, besides the manifest and the lock file of the workspace.
-const COPIED: [&str; 18] = [
+const COPIED: [&str; 19] = [
     "core/Cargo.toml",
     "core/benches",
     "core/etcd",
+    "core/knobs",
     "core/src",
     "core/testkit",
     "core/tests/properties",

@@ -5,11 +5,14 @@ use crate::checks::v2;
 use crate::clients::v2::is_op;
 use crate::engine::checker::Checker;
 use crate::engine::text::{Text, about};
-use quorate_checker::history::{OpId, Record};
-use quorate_checker::{Entry, Property, Step, Witness, check};
+use quorate_checker::history::{OpId, Record, Store};
+use quorate_checker::{Entry, Failure, Property, Step, Violation, Witness, check, search};
 use quorate_core::command::{AlarmChange, AlarmKind, Command, decode_command};
 use quorate_core::types::{LogIndex, RequestId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The budget of the check without the log, in addition to that for each record.
+const SEARCH_STEPS: u64 = 20_000;
 
 /// The records of a run that are checked at its end.
 #[derive(Debug, Default)]
@@ -19,6 +22,10 @@ pub struct Recorded {
     /// Watches that neither side has closed.
     pub open: BTreeSet<OpId>,
     pub v2: v2::Recorded,
+    /// The history begins with an empty store, so it can also be checked without the log.
+    pub is_whole: bool,
+    /// The clocks drift no more than the check without the log allows for leases.
+    pub has_good_clocks: bool,
 }
 
 /// The order of the committed log, in the types of the checker. `proposed`: the operation of each request.
@@ -67,7 +74,9 @@ pub fn witness(
 
 /// Returns the check that fails, and its words. Violations of the check `ignored` do not count.
 pub fn check_history(recorded: &Recorded, ignored: Option<Checker>) -> Option<(Checker, Text)> {
-    let (checker, text) = match check(&recorded.history, &recorded.witness) {
+    let checked = check(&recorded.history, &recorded.witness)
+        .and_then(|stats| check_without_log(recorded).map(|()| stats));
+    let (checker, text) = match checked {
         Err(violation) => {
             let text = Text::from(violation.to_string()).with_all(violation.operations);
             (checker_for(violation.property), text.with_all(violation.revision.map(Revision)))
@@ -86,6 +95,19 @@ pub fn check_history(recorded: &Recorded, ignored: Option<Checker>) -> Option<(C
         },
     };
     (ignored != Some(checker)).then_some((checker, text))
+}
+
+/// The check of `chaos`. It trusts nothing but the clients.
+fn check_without_log(recorded: &Recorded) -> Result<(), Violation> {
+    match recorded.is_whole.then(|| search(&recorded.history, Store::Exclusive, SEARCH_STEPS)) {
+        Some(Err(Failure::Violation(violation)))
+            if violation.property != Property::Lease || recorded.has_good_clocks =>
+        {
+            Err(violation)
+        }
+        // The log has decided already.
+        _ => Ok(()),
+    }
 }
 
 const fn checker_for(property: Property) -> Checker {

@@ -25,7 +25,8 @@ use crate::member::event::Event;
 use crate::member::host::Half;
 use crate::member::world::World;
 use bytes::Bytes;
-use mirror::{HardState, Mirror};
+pub use mirror::HardState;
+use mirror::Mirror;
 use quorate_core::consensus::{Configuration, Consensus, Envelope, Message, RaftMessage, Role};
 use quorate_core::member::{
     Body, LocalRequestId, LogEffect, LogInput, MemberEvent, MemberReply, StateEffect, StoreWork, ToStateHalf,
@@ -210,6 +211,13 @@ impl Invariants {
         mirror.durable_end().min(LogIndex(agreed.count() as u64))
     }
 
+    /// The last entry, the term and the vote that a member may have told others to rely on.
+    pub fn promised(&self, member: usize) -> (LogId, HardState) {
+        let mirror = &self.facts.members[member];
+        let index = mirror.durable_end();
+        (LogId { term: mirror.at(index.0).map_or(Term(0), |(term, _)| term), index }, mirror.durable_state)
+    }
+
     /// Whether any write to the member's log was reported durable.
     pub fn has_durable_log(&self, member: usize) -> bool {
         self.facts.members[member].has_begun
@@ -287,7 +295,7 @@ impl Invariants {
         let (found, durable) =
             (HardState { term, vote: consensus.vote() }, self.facts.members[member].durable_state);
         if !found.covers(durable.term, durable.vote) {
-            let text = format!("had synced {durable:?}, but restarts with {found:?}");
+            let text = format!("had synced {durable}, but restarts with {found}");
             self.verdict.blame(Checker::VoteOnce, member, text);
         }
     }

@@ -94,6 +94,30 @@ impl LockChecks {
                 [created],
                 "the lock owner that queued at {created} lost its key to a call that it abandoned"
             ),
+            Claim::Lost { member, key, since } => {
+                let queue = command::Range { range: below(&prefix(NAME)), ..command::Range::default() };
+                let queue = cluster.members[member].peek(&queue).map(|reply| reply.kvs).unwrap_or_default();
+                let has_stayed = |kv: &&EncodedKeyValue| {
+                    kv.create_revision() <= since && key.as_ref().is_none_or(|key| *key == kv.key())
+                };
+                let Some(created) = queue.iter().find(has_stayed).map(EncodedKeyValue::create_revision)
+                else {
+                    return;
+                };
+                about!(
+                    [member, created],
+                    "{member} tells a client that the queue key of revision {created} is gone, but it still exists"
+                )
+            }
+            Claim::Expired { member, lease }
+                if cluster.members.process(member).view.lease(lease).is_some() =>
+            {
+                about!(
+                    [member, lease],
+                    "{member} rejects a lock call because lease {lease} has ended, but it still exists"
+                )
+            }
+            Claim::Expired { .. } => return,
             Claim::Leads { leader, after } => {
                 let (modified, state) = (leader.kv.mod_revision(), leader.revision);
                 // The observer may have seen the leader's key as it was written, or as it is at this

@@ -1,13 +1,15 @@
 //! A simulated member as the backend of the handlers of `web`.
 
 use crate::clients::effect::{Effect, QueueEvent, ReplySender, emit, wait_for};
+use crate::clients::event::CallEvent;
 use quorate_core::command::{Command, Member, OpReply, Reply, RequestError};
 use quorate_core::consensus::RaftStatus;
 use quorate_core::kv::lease::{LeaseCall, LeaseTime};
 use quorate_core::machine::View;
 use quorate_core::member::{Body, MemberReply};
+use quorate_core::types::entry::MembershipChange;
+use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{ClusterId, MemberId, Revision, StreamId, WallMs};
-use quorate_core::types::{entry::MembershipChange, timeline::Timeline};
 use quorate_testkit::MemoryStore;
 use quorate_web::backend::watch_stream::{self, WatchMetrics, WatchReceiver, WatchSender};
 use quorate_web::backend::{Backend, Consistency, Context, Peers, Status};
@@ -48,7 +50,8 @@ impl SimBackend {
 async fn ask(effect: impl FnOnce(ReplySender) -> Effect) -> Answer<MemberReply> {
     let (sender, reply) = oneshot::channel();
     emit(effect(sender));
-    reply.await.expect("a task ends with its process")
+    let answer = reply.await.expect("a task ends with its process");
+    answer.inspect_err(|error| emit(Effect::Call(CallEvent::Rejected(error.clone()))))
 }
 
 impl Backend for SimBackend {

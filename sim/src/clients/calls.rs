@@ -1,9 +1,12 @@
 //! The RPCs for keys and leases, and the outcome that a client concludes from their status.
 
-use crate::clients::effect::{Effect, emit, sleep};
-use crate::clients::rpc::{Channel, decode};
+use crate::clients::backend::SimBackend;
+use crate::clients::effect::sleep;
+use crate::clients::leases;
+use crate::clients::rpc::{Channel, check_header, decode, require};
 use crate::engine::clock::Nanos;
 use bytes::Bytes;
+use futures::{StreamExt as _, stream};
 use prost::Message as _;
 use quorate_checker::history::{Outcome, Refused, Request, Response, SortOrder, SortTarget};
 use quorate_messages::{self as wire, revision_of};
@@ -11,6 +14,8 @@ use quorate_web::proto::etcdserverpb as pb;
 
 /// A client pauses only after this many frames of a response, so that a long one does not time out.
 const PAUSES_MAX: usize = 8;
+/// No lease has an id from here on.
+const STRAY_LEASES: i64 = 1 << 60;
 const RANGE_STREAM: &str = "KV/RangeStream";
 const STOPPED: &str = "etcdserver: server stopped";
 
@@ -19,28 +24,35 @@ const STOPPED: &str = "etcdserver: server stopped";
 pub struct CallOptions {
     pub streams_range: bool,
     pub compacts_physically: bool,
+    pub stray_keepalives: i64,
+    /// A request for the time to live of a lease also asks for its keys.
+    pub lists_keys: bool,
     /// Between two slices of the response. Other clients write and compact meanwhile.
     pub pause: Nanos,
 }
 
-pub async fn call(channel: Channel, request: Request, options: CallOptions) -> Outcome {
+pub async fn call(channel: Channel, backend: SimBackend, request: Request, options: CallOptions) -> Outcome {
     let (method, message) = encode(&request, options);
-    let mut responses = match channel.send(&format!("/etcdserverpb.{method}"), message).await {
-        Ok(responses) => responses,
-        Err(status) => return refusal(status.message()).map_or(Outcome::Unknown, Outcome::Refused),
-    };
+    // A stream of keepalives first asks for some leases that never exist.
+    let strays = if matches!(request, Request::LeaseKeepAlive { .. }) { options.stray_keepalives } else { 0 };
+    let stray_ids = (0..strays).map(|number| STRAY_LEASES + number);
+    let requests: Vec<Vec<u8>> = stray_ids
+        .clone()
+        .map(|id| pb::LeaseKeepAliveRequest { id }.encode_to_vec())
+        .chain([message])
+        .collect();
+    let mut responses =
+        match channel.open(&format!("/etcdserverpb.{method}"), stream::iter(requests).boxed()).await {
+            Ok(responses) => responses,
+            Err(status) => return refusal(status.message()).map_or(Outcome::Unknown, Outcome::Refused),
+        };
     let mut messages: Vec<Bytes> = Vec::new();
     for frames in 0_usize.. {
         match responses.read().await {
             Ok(Some(more)) => messages.extend(more),
             Ok(None) => break,
             // The client discards an incomplete response.
-            Err(status) => {
-                if status.message() == STOPPED && method.starts_with("KV") {
-                    emit(Effect::SliceFailed);
-                }
-                return Outcome::Unknown;
-            }
+            Err(_) => return Outcome::Unknown,
         }
         if frames < PAUSES_MAX && (messages.is_empty() || method == RANGE_STREAM) {
             sleep(options.pause).await;
@@ -50,8 +62,20 @@ pub async fn call(channel: Channel, request: Request, options: CallOptions) -> O
         let chunk = |of| decode::<pb::RangeStreamResponse>(of).range_response.unwrap_or_default();
         messages = messages.into_iter().map(|of| chunk(of).encode_to_vec().into()).collect();
     }
+    for id in stray_ids {
+        let answer = (!messages.is_empty()).then(|| decode::<pb::LeaseKeepAliveResponse>(messages.remove(0)));
+        require(answer.is_some_and(|answer| answer.id == id && answer.ttl == 0), || {
+            format!("does not answer in its place that lease {id:x} is unknown")
+        });
+    }
+    require(messages.len() == 1 || method == RANGE_STREAM, || {
+        format!("gets {} responses instead of one", messages.len())
+    });
     // Protobuf merges concatenated messages.
-    Outcome::Ok { response: response(&request, messages.concat::<u8>().into()) }
+    let message: Bytes = messages.concat::<u8>().into();
+    check_header(&message);
+    leases::check_response(&backend, &request, &message, options.lists_keys);
+    Outcome::Ok { response: response(&request, message) }
 }
 
 /// `None` if a request with this error may have had an effect. Every other error promises that it had none.
@@ -93,9 +117,10 @@ fn encode(request: &Request, options: CallOptions) -> (&'static str, Vec<u8>) {
         Request::LeaseKeepAlive { lease: id } => {
             ("Lease/LeaseKeepAlive", pb::LeaseKeepAliveRequest { id }.encode_to_vec())
         }
-        Request::LeaseTimeToLive { lease: id } => {
-            ("Lease/LeaseTimeToLive", pb::LeaseTimeToLiveRequest { id, keys: false }.encode_to_vec())
-        }
+        Request::LeaseTimeToLive { lease: id } => (
+            "Lease/LeaseTimeToLive",
+            pb::LeaseTimeToLiveRequest { id, keys: options.lists_keys }.encode_to_vec(),
+        ),
         Request::Watch(_) => unreachable!("a watch has a stream"),
         Request::Lock { .. } | Request::Register { .. } => unreachable!("these have their own checks here"),
     }

@@ -1,5 +1,6 @@
 //! The effects of a worker's tasks. A task cannot borrow the world, so they are executed after each poll.
 
+use crate::clients::event::CallEvent;
 use crate::clients::locks::{Claim, LockReply};
 use crate::clients::v2;
 use crate::engine::clock::Nanos;
@@ -8,8 +9,10 @@ use quorate_checker::history::Outcome;
 use quorate_core::command::{Command, RequestError};
 use quorate_core::member::{Body, MemberReply};
 use quorate_core::types::Revision;
-use quorate_web::backend::{Context, watch_stream::HubRequest};
-use quorate_web::{Runtime, proto::etcdserverpb::WatchResponse};
+use quorate_web::Runtime;
+use quorate_web::backend::Context;
+use quorate_web::backend::watch_stream::HubRequest;
+use quorate_web::proto::etcdserverpb::WatchResponse;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
@@ -27,8 +30,7 @@ pub enum Effect {
     /// A handler has opened a watch stream, with this queue to the hub.
     OpenStream(mpsc::Receiver<HubRequest>),
     Hub(HubRequest),
-    /// The status "server stopped" has interrupted the key-values of a response.
-    SliceFailed,
+    Call(CallEvent),
     Reply(Outcome),
     V2Reply(Box<v2::Outcome>),
     LockReply(LockReply),

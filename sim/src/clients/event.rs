@@ -6,7 +6,10 @@ use crate::clients::operators::OrderOutcome;
 use crate::engine::clock::Nanos;
 use bytes::Bytes;
 use quorate_checker::history::{OpId, Outcome, Request};
+use quorate_core::command::RequestError;
 use quorate_core::kv::auth::Caller;
+use quorate_web::proto::etcdserverpb::ResponseHeader;
+use tonic::Code;
 
 #[derive(Debug)]
 pub(crate) enum ClientEvent {
@@ -28,6 +31,11 @@ pub(crate) enum ClientEvent {
     OrderEnded {
         op: OpId,
         outcome: OrderOutcome,
+    },
+    Call {
+        member: usize,
+        op: OpId,
+        event: CallEvent,
     },
     Lock(Claim),
     /// An operation arrives at a member with this token.
@@ -53,4 +61,26 @@ pub(crate) enum ClientEvent {
         op: OpId,
         keys: Vec<Bytes>,
     },
+}
+
+/// A step of a gRPC call at its member.
+#[derive(Debug)]
+pub enum CallEvent {
+    Began {
+        path: String,
+        timeout: Option<Nanos>,
+        require_leader: bool,
+    },
+    /// The member has rejected a request of the call's handler. The client does not see this.
+    Rejected(RequestError),
+    /// The client requires a leader, and has waited this long for the next frame.
+    Waiting(Nanos),
+    Header(Option<ResponseHeader>),
+    /// The client gets an error.
+    Failed {
+        code: Code,
+        text: String,
+    },
+    /// The client has found by itself that a response is wrong. The text is the rest of a sentence about the call.
+    Wrong(String),
 }

@@ -9,7 +9,7 @@ use crate::clients::sessions::{Operation, PROBES, Sessions};
 use crate::clients::timer::ClientTimer;
 use crate::clients::worker::Worker;
 use crate::clients::workload::{Action, ActionResult, CLIENTS, Port, Signal, WATCHERS, observe, operate};
-use crate::clients::{sessions, v2};
+use crate::clients::{leases, sessions, v2};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::counters::FaultClass;
 use crate::engine::nodes::post;
@@ -270,12 +270,23 @@ impl Frontend<'_> {
         let token = self.token(member, op, Some(&request));
         let options = CallOptions {
             streams_range: op.is_multiple_of(3),
+            stray_keepalives: self.world.rng.long_tail(0, 4).cast_signed(),
+            // With users, the permission for this would depend on the keys.
+            lists_keys: !self.world.outline.authenticates && self.world.rng.permille(500),
             // With tiny slices, this takes longer than a healed cluster may let a client wait.
             compacts_physically: self.world.phase == Phase::Chaos && !op.is_multiple_of(3),
             pause: self.world.rng.long_tail(MILLISECOND, SLICE_PAUSE_MAX),
         };
         let channel = self.worker(member).connect(op, token, deadline);
-        self.begin_call(member, op, call(channel, request, options).map(Effect::Reply));
+        let backend = self.worker(member).backend.clone();
+        let lists_leases = options.lists_keys && matches!(request, Request::LeaseRevoke { .. });
+        let list = lists_leases.then(|| self.worker(member).connect(op, None, None));
+        self.begin_call(member, op, async move {
+            if let Some(channel) = list {
+                leases::check_list(channel, &backend).await;
+            }
+            Effect::Reply(call(channel, backend, request, options).await)
+        });
     }
 
     /// A new member serves no clients before it has applied the founding configuration.

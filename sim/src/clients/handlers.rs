@@ -1,7 +1,7 @@
 //! Runs the tasks of a member's worker, and executes their effects.
 
 use crate::clients::effect::{self, Effect, ReplySender};
-use crate::clients::event::ClientEvent;
+use crate::clients::event::{CallEvent, ClientEvent};
 use crate::clients::frontend::Frontend;
 use crate::clients::sessions;
 use crate::clients::timer::ClientTimer;
@@ -22,9 +22,7 @@ impl Frontend<'_> {
     pub fn run_handlers(&mut self, member: usize) {
         let host = &self.world.members[member];
         let (Some(process), Some(worker)) = (&host.process, self.workers.get_mut(&member)) else { return };
-        let planned = host.store.fail_read(0);
-        host.store.fail_read(planned);
-        worker.may_fail_reads |= planned > 0;
+
         worker.backend.publish(&process.view, process.log.status());
         effect::enter(self.world.now);
         for polls in 0_usize.. {
@@ -53,7 +51,12 @@ impl Frontend<'_> {
             Effect::AwaitCompaction(revision, hold) => self.worker(member).compacting.push((revision, hold)),
             Effect::OpenStream(requests) => self.connect_to_hub(member, op, requests),
             Effect::Hub(request) => self.on_hub_request(member, op, request),
-            Effect::SliceFailed => self.on_slice_failed(member, op),
+            Effect::Call(event) => {
+                if let CallEvent::Failed { text, .. } = &event {
+                    self.on_lock_error(op, text);
+                }
+                self.events.push_back(ClientEvent::Call { member, op, event });
+            }
             Effect::Reply(outcome) => self.reply(member, op, outcome),
             Effect::V2Reply(outcome) => sessions::reply_v2(self.world, op, *outcome),
             Effect::LockReply(reply) => {
@@ -106,15 +109,6 @@ impl Frontend<'_> {
             self.events.push_back(ClientEvent::Shown { member, op, keys });
         }
         sessions::reply(self.world, op, outcome);
-    }
-
-    /// The read of a slice must not fail on an intact store.
-    fn on_slice_failed(&mut self, member: usize, op: OpId) {
-        if !self.world.outline.may_rot && !self.worker(member).may_fail_reads {
-            let text =
-                about!([member, op], "{member} cannot read the announced key-values of operation {op}");
-            self.world.verdict.report(Checker::Chunks, text);
-        }
     }
 
     /// All clients leave. Then no task, reservation or counter of the handlers may remain.

@@ -3,10 +3,10 @@
 use crate::clients::backend::SimBackend;
 use crate::clients::convert;
 use crate::clients::effect::{Effect, QueueEvent, emit};
-use crate::clients::event::ClientEvent;
+use crate::clients::event::{CallEvent, ClientEvent};
 use crate::clients::frontend::Frontend;
 use crate::clients::locks::{Claim, LockCall, LockReply, LockStep, NAME};
-use crate::clients::rpc::{Channel, decode};
+use crate::clients::rpc::{Channel, check_header, decode, require};
 use crate::clients::sessions::LockOperation;
 use crate::clients::timer::ClientTimer;
 use crate::clients::workload::ActionResult;
@@ -18,11 +18,11 @@ use quorate_checker::history::OpId;
 use quorate_core::command::{Command, Range};
 use quorate_core::kv::lock_queue::{Leader, QueueKey, below, prefix, remove};
 use quorate_core::kv::mvcc::EncodedKeyValue;
-use quorate_core::types::Revision;
+use quorate_core::types::{LeaseId, Revision};
 use quorate_messages::revision_of;
 use quorate_web::backend::Backend as _;
 use quorate_web::proto::v3electionpb::{self as election, CampaignRequest, LeaderKey, ProclaimRequest};
-use quorate_web::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
+use quorate_web::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 /// A handler must try this often to remove its queue key.
 const REMOVALS_MIN: u32 = 3;
@@ -33,8 +33,16 @@ impl Frontend<'_> {
         let text = || Text::from(format!("{call:?}")).with(call.key().to_vec());
         world.trace.record(|recording| recording.add_any_call(member, op, text()));
         let owned = self.sessions.fencing_tokens.get(&call.lease).copied();
-        let operation =
-            LockOperation { client, member, call, owned, written: None, failed_writes: 0, ended: false };
+        let operation = LockOperation {
+            client,
+            member,
+            call,
+            owned,
+            written: None,
+            failed_writes: 0,
+            arrived: Revision(0),
+            ended: false,
+        };
         self.sessions.locks.insert(op, operation);
         let latency = world.client_latency();
         world.after(latency, ClientTimer::LockRequest { member, op });
@@ -46,6 +54,8 @@ impl Frontend<'_> {
         if ended || !self.serves(member, self.world.members[member].incarnation) {
             return self.sessions.break_call(self.world, op);
         }
+        self.sessions.locks.get_mut(&op).expect("just seen").arrived =
+            self.world.members.process(member).view.revision();
         let token = self.token(member, op, None);
         let worker = self.worker(member);
         let channel = worker.connect(op, token, op.is_multiple_of(3).then_some(call.max_wait / 2));
@@ -63,6 +73,33 @@ impl Frontend<'_> {
             self.events.push_back(ClientEvent::Lock(Claim::Robbed { created }));
         }
         Some(self.sessions.record_unanswered(self.world.now, member, convert::lock_write(command)))
+    }
+
+    /// Reports the claim of an error that only locks and elections have. Does nothing for other calls.
+    pub fn on_lock_error(&mut self, op: OpId, text: &str) {
+        let Some(&LockOperation { member, call, written, arrived, .. }) = self.sessions.locks.get(&op) else {
+            return;
+        };
+        let key = Some(call.key());
+        let since = written.unwrap_or(arrived);
+        let claim = match (text, call.step) {
+            ("election: not leader", LockStep::Proclaim(created)) => {
+                Claim::Lost { member, key, since: Revision(created) }
+            }
+            ("election: not leader", LockStep::Campaign) | ("mutex: session is expired", LockStep::Lock) => {
+                Claim::Lost { member, key, since }
+            }
+            ("election: no leader", LockStep::Leader) => Claim::Lost { member, key: None, since },
+            ("etcdserver: requested lease not found", _) => {
+                Claim::Expired { member, lease: LeaseId(call.lease) }
+            }
+            ("election: not leader" | "election: no leader" | "mutex: session is expired", _) => {
+                let event = CallEvent::Wrong(format!("fails with the error of another method: {text}"));
+                return self.events.push_back(ClientEvent::Call { member, op, event });
+            }
+            _ => return,
+        };
+        self.events.push_back(ClientEvent::Lock(claim));
     }
 
     pub fn on_queue_event(&mut self, op: OpId, event: QueueEvent) {
@@ -126,6 +163,7 @@ async fn send(channel: Channel, backend: SimBackend, op: OpId, call: LockCall) -
         LockStep::Proclaim(at) => ("Proclaim", ProclaimRequest { leader: leader(at), value }.encode_to_vec()),
         LockStep::Resign(at) => ("Resign", election::ResignRequest { leader: leader(at) }.encode_to_vec()),
         LockStep::Observe => ("Observe", election::LeaderRequest { name }.encode_to_vec()),
+        LockStep::Leader => ("Leader", election::LeaderRequest { name }.encode_to_vec()),
     };
     let is_lock = matches!(call.step, LockStep::Lock | LockStep::Unlock);
     let service = if is_lock { "v3lockpb.Lock" } else { "v3electionpb.Election" };
@@ -134,11 +172,16 @@ async fn send(channel: Channel, backend: SimBackend, op: OpId, call: LockCall) -
     let (mut reply, mut after) = (LockReply::Done, (Revision(0), Revision(0)));
     while let Some(messages) = responses.read().await.ok()? {
         for message in messages {
+            check_header(&message);
             match call.step {
                 LockStep::Lock => reply = LockReply::Owns(claim_lock(&backend, &decode(message))?),
-                LockStep::Campaign => reply = LockReply::Owns(claim_election(&backend, decode(message))?),
-                LockStep::Observe => after = claim_leader(decode(message), after),
-                LockStep::Unlock | LockStep::Proclaim(_) | LockStep::Resign(_) => {}
+                LockStep::Campaign => {
+                    reply = LockReply::Owns(claim_election(&backend, call, decode(message))?)
+                }
+                LockStep::Observe | LockStep::Leader => after = claim_leader(decode(message), after),
+                LockStep::Unlock | LockStep::Proclaim(_) | LockStep::Resign(_) => {
+                    check_change(&backend, op, call, decode(message))?
+                }
             }
         }
     }
@@ -148,6 +191,21 @@ async fn send(channel: Channel, backend: SimBackend, op: OpId, call: LockCall) -
 fn queue_at(backend: &SimBackend, revision: Revision) -> Option<Vec<EncodedKeyValue>> {
     let range = Range { range: below(&prefix(NAME)), revision, ..Range::default() };
     Some(backend.current().range(&range).ok()?.kvs)
+}
+
+/// At the revision of its response, a call must have had its effect.
+fn check_change(backend: &SimBackend, op: OpId, call: LockCall, response: UnlockResponse) -> Option<()> {
+    let revision = Revision(revision_of(response.header.as_ref()));
+    let own = queue_at(backend, revision)?.into_iter().find(|kv| kv.key() == call.key());
+    let is_done = match call.step {
+        LockStep::Proclaim(created) => own.is_some_and(|kv| {
+            kv.create_revision().0 == created && kv.value() == op.to_string() && kv.lease().0 == call.lease
+        }),
+        LockStep::Resign(created) => own.is_none_or(|kv| kv.create_revision().0 != created),
+        _ => own.is_none(),
+    };
+    require(is_done, || format!("succeeds at revision {revision}, but its queue key does not show this"));
+    Some(())
 }
 
 /// Returns the fencing token, which the response does not contain.
@@ -160,8 +218,16 @@ fn claim_lock(backend: &SimBackend, response: &LockResponse) -> Option<Revision>
 }
 
 /// The response does not tell when the client has won. Its key may be gone by now, but no older one exists.
-fn claim_election(backend: &SimBackend, response: election::CampaignResponse) -> Option<Revision> {
-    let created = Revision(response.leader.expect("a campaign returns its key").rev);
+fn claim_election(
+    backend: &SimBackend,
+    call: LockCall,
+    response: election::CampaignResponse,
+) -> Option<Revision> {
+    let leader = response.leader.expect("a campaign returns its key");
+    require(leader.name == NAME && leader.key == call.key() && leader.lease == call.lease, || {
+        "returns the key of another election or lease".into()
+    });
+    let created = Revision(leader.rev);
     let revision = backend.current().revision();
     if queue_at(backend, revision)?.iter().any(|kv| kv.create_revision() <= created) {
         emit(Effect::Claim(Claim::Owns { created, revision }));

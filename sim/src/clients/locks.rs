@@ -42,6 +42,7 @@ pub enum LockStep {
     Proclaim(i64),
     Resign(i64),
     Observe,
+    Leader,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,6 +80,10 @@ pub enum Claim {
     Wrote { created: Revision, before: i64 },
     /// An abandoned call has removed the queue key with which its client owns the lock.
     Robbed { created: Revision },
+    /// An error says that this queue key (`None`: every queue key) was gone at some time after revision `since`.
+    Lost { member: usize, key: Option<Bytes>, since: Revision },
+    /// An error says that the lease of the call has ended.
+    Expired { member: usize, lease: LeaseId },
     /// An observer was told of a leader. `after`: the create and mod revisions of the previous leader's key.
     Leads { leader: Leader, after: (Revision, Revision) },
 }
@@ -104,7 +109,8 @@ async fn pause(port: &Port, rng: &mut Rng) {
 pub async fn use_lock(port: &Port, member: usize, rng: &mut Rng) {
     if rng.permille(200) {
         let max_wait = rng.between(200 * MILLISECOND, SHORT_WAIT);
-        LockCall { step: LockStep::Observe, lease: 0, max_wait }.send(port, member).await;
+        let step = *rng.pick(&[LockStep::Observe, LockStep::Observe, LockStep::Leader]);
+        LockCall { step, lease: 0, max_wait }.send(port, member).await;
         return;
     }
     let lease = grant(port, member, rng.between(1, 9).cast_signed()).await;

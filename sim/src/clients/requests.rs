@@ -132,6 +132,9 @@ impl<'a> RequestDraw<'a> {
             return self.rare_request();
         }
         if !self.rng.permille(self.shape.write_permille) {
+            if self.rng.permille(150) {
+                return Request::Txn(self.reading_txn());
+            }
             return Request::Range(self.range(250));
         }
         match self.rng.below(100) {
@@ -157,7 +160,7 @@ impl<'a> RequestDraw<'a> {
             1 => Request::Put(Put { ignore_value: true, ..put }),
             2 => Request::Put(Put { ignore_lease: true, lease: 1, ..put }),
             3 => wrap(vec![Request::Put(put); 2]),
-            4 | 5 => return wrap(vec![Request::Range(Range { serializable: true, ..self.range(150) })]),
+            4 => return wrap(vec![Request::Range(Range { serializable: true, ..self.range(150) })]),
             _ => Request::Txn(self.txn(3)),
         };
         (0..self.rng.below(4)).fold(request, |inner, _| wrap(vec![inner]))
@@ -244,6 +247,17 @@ impl<'a> RequestDraw<'a> {
         Txn { compare, success: branch(), failure: branch() }
     }
 
+    /// It needs a leader unless the ranges of both branches are all serializable.
+    fn reading_txn(&mut self) -> Txn {
+        let compare = (0..self.rng.below(2)).map(|_| self.compare()).collect();
+        let mut branch = || {
+            (0..self.rng.below(3))
+                .map(|_| Request::Range(Range { serializable: self.rng.permille(500), ..self.range(100) }))
+                .collect()
+        };
+        Txn { compare, success: branch(), failure: branch() }
+    }
+
     fn txn_op(&mut self, depth: u32) -> Request {
         match self.rng.below(10) {
             0..=4 if !self.free.is_empty() => {
@@ -258,7 +272,7 @@ impl<'a> RequestDraw<'a> {
                 Request::DeleteRange(DeleteRange { keys, prev_kv: self.rng.permille(300) })
             }
             6 if depth > 0 => Request::Txn(self.txn(depth - 1)),
-            _ => Request::Range(Range { serializable: false, ..self.range(150) }),
+            _ => Request::Range(self.range(150)),
         }
     }
 

@@ -1,16 +1,26 @@
 //! The client's side of gRPC. It passes headers and bodies to the routes of `web`, without HTTP/2.
 
+use crate::clients::effect::{Effect, emit, sleep};
+use crate::clients::event::CallEvent;
 use crate::engine::clock::Nanos;
+use crate::engine::randomness::Rng;
 use bytes::{Buf as _, Bytes, BytesMut};
+use futures::future::{Either, select};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
+use quorate_web::proto::etcdserverpb::CompactionResponse;
 use quorate_web::{Connection, ResponseBody, Routes};
-use tonic::{Code, Status, body::Body};
+use std::convert::Infallible;
+use std::pin::pin;
+use tonic::body::Body;
+use tonic::{Code, Status};
 
 /// A flag and a length precede each message.
 const PREFIX_BYTES: usize = 5;
+/// The maximum number of messages in one frame.
+const JOINED_MAX: usize = 4;
 
 #[derive(Debug)]
 pub struct Channel {
@@ -19,10 +29,16 @@ pub struct Channel {
     pub token: Option<String>,
     pub timeout: Option<Nanos>,
     pub require_leader: bool,
+    /// Decides where the body of the request is cut into frames.
+    pub rng: Rng,
+    /// How often a call that requires a leader tells the checks that it still waits.
+    pub patience: Nanos,
 }
 
 impl Channel {
     pub async fn open(self, path: &str, requests: BoxStream<'static, Vec<u8>>) -> Result<Responses, Status> {
+        let Self { timeout, require_leader, mut rng, patience, .. } = self;
+        emit(Effect::Call(CallEvent::Began { path: path.into(), timeout, require_leader }));
         let mut request = http::Request::post(path).header("content-type", "application/grpc");
         let timeout = self.timeout.map(|timeout| ("grpc-timeout", format!("{}u", timeout.div_ceil(1_000))));
         let leader = self.require_leader.then(|| ("hasleader", "true".to_owned()));
@@ -30,15 +46,35 @@ impl Channel {
         {
             request = request.header(name, value);
         }
-        let frames = requests.map(|message| {
-            let prefix = (message.len() as u64).to_be_bytes();
-            Ok::<_, Status>(Frame::data(Bytes::from([&prefix[8 - PREFIX_BYTES..], &message[..]].concat())))
+        // As in HTTP/2, a frame may have several messages, or a part of one.
+        let frames = requests.ready_chunks(JOINED_MAX).flat_map(move |messages| {
+            let prefix = |message: &[u8]| (message.len() as u64).to_be_bytes()[8 - PREFIX_BYTES..].to_vec();
+            let mut bytes: Bytes = messages
+                .into_iter()
+                .flat_map(|message| [prefix(&message), message])
+                .collect::<Vec<_>>()
+                .concat()
+                .into();
+            let mut frames = Vec::new();
+            while !bytes.is_empty() {
+                let length = if rng.permille(600) {
+                    bytes.len()
+                } else {
+                    rng.long_tail(1, bytes.len() as u64) as usize
+                };
+                frames.push(Ok::<_, Status>(Frame::data(bytes.split_to(length))));
+            }
+            stream::iter(frames)
         });
         let request = request.body(Body::new(StreamBody::new(frames))).expect("the headers are valid");
         let response = self.routes.serve(request, Some(self.connection)).await;
         match Status::from_header_map(response.headers()) {
-            Some(status) => Err(status),
-            None => Ok(Responses { body: response.into_body(), unread: BytesMut::new() }),
+            Some(status) => Err(failed(status)),
+            None => Ok(Responses {
+                body: response.into_body(),
+                unread: BytesMut::new(),
+                patience: require_leader.then_some(patience),
+            }),
         }
     }
 
@@ -51,16 +87,20 @@ impl Channel {
 pub struct Responses {
     body: ResponseBody,
     unread: BytesMut,
+    patience: Option<Nanos>,
 }
 
 impl Responses {
     /// Reads a frame, and returns the messages that it completes. `None`: the call has succeeded.
     pub async fn read(&mut self) -> Result<Option<Vec<Bytes>>, Status> {
-        let frame = BodyExt::frame(&mut self.body).await.expect("trailers end a response")?;
+        let frame = match select(BodyExt::frame(&mut self.body), pin!(keep_waiting(self.patience))).await {
+            Either::Left((frame, _)) => frame.expect("trailers end a response").map_err(failed)?,
+            Either::Right((never, _)) => match never {},
+        };
         if let Some(status) = frame.trailers_ref().and_then(Status::from_header_map) {
             let is_ok = status.code() == Code::Ok;
             assert!(!is_ok || self.unread.is_empty(), "a response differs from its announced size");
-            return if is_ok { Ok(None) } else { Err(status) };
+            return if is_ok { Ok(None) } else { Err(failed(status)) };
         }
         self.unread.extend_from_slice(frame.data_ref().expect("trailers have a status"));
         let mut messages = Vec::new();
@@ -76,4 +116,30 @@ impl Responses {
 
 pub fn decode<M: Message + Default>(message: Bytes) -> M {
     M::decode(message).expect("a member sends valid protobuf")
+}
+
+fn failed(status: Status) -> Status {
+    emit(Effect::Call(CallEvent::Failed { code: status.code(), text: status.message().into() }));
+    status
+}
+
+async fn keep_waiting(patience: Option<Nanos>) -> Infallible {
+    let Some(patience) = patience else { return std::future::pending().await };
+    for pauses in 1.. {
+        sleep(patience).await;
+        emit(Effect::Call(CallEvent::Waiting(pauses * patience)));
+    }
+    unreachable!("a run ends earlier")
+}
+
+/// The header of a response, whose first field it is.
+pub fn check_header(message: &Bytes) {
+    emit(Effect::Call(CallEvent::Header(decode::<CompactionResponse>(message.clone()).header)));
+}
+
+/// Unless the condition holds, reports the rest of a sentence about the call.
+pub fn require(holds: bool, text: impl FnOnce() -> String) {
+    if !holds {
+        emit(Effect::Call(CallEvent::Wrong(text())));
+    }
 }

@@ -39,6 +39,8 @@ pub(crate) struct LockOperation {
     /// The revision of the handler's first write, until the call succeeds.
     pub(crate) written: Option<Revision>,
     pub(crate) failed_writes: u32,
+    /// The revision of the member when the call arrived.
+    pub(crate) arrived: Revision,
     pub(crate) ended: bool,
 }
 
@@ -195,6 +197,7 @@ pub(crate) struct Stream {
     pub(crate) first: OpId,
     pub(crate) watches: Vec<OpId>,
     pub(crate) id: i64,
+    pub(crate) invoked: Nanos,
     pub(crate) request: Watch,
     pub(crate) created: bool,
     /// The stream is broken or cancelled, so later responses are ignored.

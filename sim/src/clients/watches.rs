@@ -1,8 +1,9 @@
 //! The watches of clients: their streams and deliveries.
 
 use crate::clients::effect::{Effect, Hold, wait_for};
+use crate::clients::event::ClientEvent;
 use crate::clients::frontend::Frontend;
-use crate::clients::rpc::decode;
+use crate::clients::rpc::{check_header, decode, require};
 use crate::clients::sessions::Stream;
 use crate::clients::timer::ClientTimer;
 use crate::clients::workload::{ActionResult, Signal};
@@ -29,8 +30,16 @@ impl Frontend<'_> {
         let (incarnation, rng) = (self.world.members[member].incarnation, &mut self.world.rng);
         let drain_delay =
             if rng.permille(300) { rng.long_tail(MILLISECOND, 2 * SECOND) } else { MILLISECOND };
-        let stream =
-            Stream { client, member, incarnation, first: op, request, drain_delay, ..Stream::default() };
+        let stream = Stream {
+            client,
+            member,
+            incarnation,
+            first: op,
+            invoked: self.world.now,
+            request,
+            drain_delay,
+            ..Stream::default()
+        };
         self.sessions.watches.insert(op, stream);
         let latency = self.world.client_latency();
         self.world.after(latency, ClientTimer::WatchOpen { member, op });
@@ -70,7 +79,10 @@ impl Frontend<'_> {
         let channel = self.worker(member).connect(op, token, None);
         self.begin_call(member, op, async move {
             if let Ok(mut responses) = channel.open("/etcdserverpb.Watch/Watch", Box::pin(requests)).await {
-                while let Ok(Some(messages)) = responses.read().await {
+                while let Ok(messages) = responses.read().await {
+                    require(messages.is_some(), || "ends without an error".into());
+                    let Some(messages) = messages else { break };
+                    messages.iter().for_each(check_header);
                     wait_for(|hold| Effect::Watched(messages.into_iter().map(decode).collect(), hold)).await;
                 }
             }
@@ -154,6 +166,14 @@ impl Frontend<'_> {
     fn on_created(&mut self, op: OpId, outcome: Outcome) {
         self.sessions.watch(op).created = true;
         self.sessions.record_return(self.world, op, &outcome);
+        let Stream { member, invoked, ref request, .. } = self.sessions.watches[&op];
+        self.events.push_back(ClientEvent::Returned {
+            member,
+            op,
+            invoked,
+            request: Request::Watch(request.clone()),
+            outcome: outcome.clone(),
+        });
         if matches!(outcome, Outcome::Refused(_)) {
             self.signal(op, true);
         }

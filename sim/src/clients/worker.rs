@@ -7,7 +7,9 @@ use crate::clients::backend::SimBackend;
 use crate::clients::effect::{self, Hold, ReplySender};
 use crate::clients::rpc::Channel;
 use crate::clients::tokens;
+use crate::clients::workload::is_watch;
 use crate::engine::clock::Nanos;
+use crate::engine::randomness::{Purpose, Rng};
 use crate::member::world::World;
 use futures::channel::mpsc::UnboundedSender;
 use futures::future::LocalBoxFuture;
@@ -41,6 +43,7 @@ pub struct Worker {
     pub backend: SimBackend,
     pub server: ServerContext,
     routes: Routes,
+    seed: u64,
     tasks: BTreeMap<TaskId, (LocalBoxFuture<'static, ()>, Waker)>,
     ready: Ready,
     spawned: u64,
@@ -48,8 +51,7 @@ pub struct Worker {
     /// The sending side of each client's watch stream, by its first watch.
     pub client_streams: BTreeMap<OpId, UnboundedSender<Vec<u8>>>,
     pub hub_streams: BTreeMap<StreamId, HubStream>,
-    /// A handler has run while a read error was planned.
-    pub may_fail_reads: bool,
+
     pub hub: Hub<MemoryStore>,
     pub hub_wake_planned: Option<Nanos>,
     /// The revision of each applied compaction whose handler waits for its end.
@@ -93,13 +95,14 @@ impl Worker {
             routes: grpc_data_routes(backend.clone(), &server),
             backend,
             server,
+            seed,
             tasks: BTreeMap::new(),
             ready: Ready::default(),
             spawned: 0,
             replies: BTreeMap::new(),
             client_streams: BTreeMap::new(),
             hub_streams: BTreeMap::new(),
-            may_fail_reads: false,
+
             hub: Hub::new(
                 parameters.hub,
                 Arc::clone(&process.view),
@@ -114,8 +117,17 @@ impl Worker {
     pub fn connect(&self, op: OpId, token: Option<String>, timeout: Option<Nanos>) -> Channel {
         let address = Some(([10, 0, 0, (op / 1_000_000) as u8], 1_u16).into());
         let connection = self.server.connect(Origin { address, ..Origin::default() });
-        let (routes, require_leader) = (self.routes.clone(), op.is_multiple_of(16));
-        Channel { routes, connection, token, timeout, require_leader }
+        let mut rng = Rng::new(self.seed, Purpose::Network, op);
+        let require_leader = rng.permille(if is_watch(op) { 300 } else { 60 });
+        Channel {
+            routes: self.routes.clone(),
+            connection,
+            token,
+            timeout,
+            require_leader,
+            rng,
+            patience: self.server.options().election_timeout.as_nanos() as Nanos,
+        }
     }
 
     pub fn begin_call(&mut self, op: OpId, call: LocalBoxFuture<'static, ()>) {

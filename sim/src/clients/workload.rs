@@ -261,3 +261,8 @@ pub async fn observe(port: Port, seen: Rc<RefCell<Seen>>, mut rng: Rng, mix: Mix
         }
     }
 }
+
+/// Whether a watching client has sent the operation.
+pub fn is_watch(op: OpId) -> bool {
+    (u64::from(CLIENTS)..u64::from(CLIENTS + WATCHERS)).contains(&(op / 1_000_000))
+}

@@ -38,6 +38,13 @@ checkers! {
         "A member votes at most once in a term, and keeps its vote and its term across a crash.";
     DurableLogSurvives: "Synced entries did not survive a restart",
         "Entries that a member has counted as synced are in its log after any crash.";
+    PowerCut: "A power cut at this moment would break a promise",
+        "A start from the durable bytes alone has every synced entry, the term, the vote, and a state that fits the log.";
+    Errors: "A client got an error that is not true, or missed one",
+        "Each error has etcd's code, and its reason was true during the call. An invalid request is rejected, and a \
+         stream that requires a leader ends without one.";
+    Responses: "A response does not fit its request or its member",
+        "A response names the member that has sent it, and shows the leases and keys of that member's state.";
     RevisionMonotone: "The revision went back",
         "Revisions only grow, and no revision is used for different data.";
     ReadSeesCommitted: "A linearizable read returned stale data",

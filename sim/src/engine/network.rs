@@ -41,7 +41,8 @@ pub struct Packet {
 pub enum Content {
     /// A step of a handshake between these incarnations of sender and receiver.
     Handshake(Greeting, [u64; 2]),
-    Message,
+    /// This many frames.
+    Messages(usize),
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -6,13 +6,16 @@
 
 use crate::engine::clock::Nanos;
 use crate::engine::network::{Links, MEMBERS_MAX, Packet};
+use crate::engine::randomness::Rng;
 use crate::engine::tasks;
 use madsim::net::{Endpoint, NetSim};
-use madsim::{task::NodeId, time::TimeHandle};
+use madsim::task::NodeId;
+use madsim::time::TimeHandle;
 use quorate_core::storage::codec::FrameError;
 use quorate_wire::frame::{FRAME_BYTES, FrameBuffer};
 use serde::de::DeserializeOwned;
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 const TAG: u64 = 0;
@@ -38,17 +41,40 @@ impl Wire {
         self.outgoing.send((packet, arrival, cuts)).expect("the network runs as long as the world");
     }
 
-    /// Decodes the frame after `prefix` from two reads. `split` decides where the first read ends.
-    pub fn read<T: DeserializeOwned>(&mut self, prefix: &[u8], bytes: &[u8], split: u64) -> T {
-        let (first, second) = bytes.split_at(prefix.len() + split as usize % (bytes.len() - prefix.len()));
-        self.buffer.bytes.extend_from_slice(first);
-        assert_eq!(self.buffer.skip(prefix), Ok(true), "a connection begins with unknown bytes");
-        match self.buffer.take::<T>(FRAME_BYTES) {
-            Err(FrameError::Short { needed }) => self.buffer.reserve(needed),
-            other => panic!("a part of a frame does not count as incomplete: {:?}", other.err()),
+    /// Decodes the `count` frames after `prefix` as a transport does, from reads that end at random places.
+    pub fn read<T: DeserializeOwned>(
+        &mut self,
+        prefix: &[u8],
+        mut bytes: &[u8],
+        count: usize,
+        rng: &mut Rng,
+    ) -> Vec<T> {
+        let mut frames = Vec::with_capacity(count);
+        let mut has_begun = false;
+        while !bytes.is_empty() {
+            let length =
+                if rng.permille(500) { bytes.len() } else { rng.long_tail(1, bytes.len() as u64) as usize };
+            self.buffer.bytes.extend_from_slice(bytes.split_off(..length).expect("not beyond the end"));
+            has_begun =
+                has_begun || self.buffer.skip(prefix).expect("a connection begins with the known bytes");
+            while has_begun {
+                match self.buffer.take(FRAME_BYTES) {
+                    Ok((frame, _)) => frames.push(frame),
+                    Err(FrameError::Short { needed }) => {
+                        self.buffer.reserve(needed);
+                        break;
+                    }
+                    Err(error) => panic!("the receiver rejects a valid frame: {error}"),
+                }
+            }
         }
-        self.buffer.bytes.extend_from_slice(second);
-        self.buffer.take(FRAME_BYTES).expect("a member sends valid frames").0
+        let left = self.buffer.bytes.len();
+        assert!(
+            frames.len() == count && left == 0,
+            "of {count} frames, the receiver gets {} and keeps {left} bytes",
+            frames.len()
+        );
+        frames
     }
 }
 
@@ -105,7 +131,7 @@ mod tests {
         tasks::block_on(1, async {
             let wire = Wire::new(|_| ARRIVALS.with_borrow_mut(|times| times.push(tasks::now())));
             for (from, to, arrival, cuts) in [(0, 1, 10, link(0, 1)), (1, 0, 30, link(0, 1)), (0, 1, 20, 0)] {
-                let content = Content::Message;
+                let content = Content::Messages(0);
                 wire.send(Packet { from, to, content, bytes: bytes::Bytes::new() }, arrival, cuts);
             }
             tasks::sleep(40).await;

@@ -30,7 +30,7 @@ pub const DRIFT_PPM_MAX: u64 = 900_000;
 /// No fault begins earlier.
 pub const CHAOS_BEGIN_MS: u64 = 2_000;
 /// The drift that checks must tolerate even if no clock drifts.
-const DRIFT_PPM_MIN: u64 = 100_000;
+pub const DRIFT_PPM_MIN: u64 = 100_000;
 
 impl Fault {
     /// The member that the fault names.

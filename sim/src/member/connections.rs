@@ -4,13 +4,14 @@ use crate::engine::clock::Nanos;
 use crate::member::members::peer_urls;
 use quorate_core::cluster::admission::{Addresses, Admission, Announced, Channel, OwnLog, PeerIdentity};
 use quorate_core::command::Command;
-use quorate_core::consensus::Envelope;
+use quorate_core::consensus::{Envelope, ForwardMessage, Message};
 use quorate_core::machine::View;
 use quorate_core::types::{LogId, LogIndex, MemberId, Monotonic};
 use quorate_core::wal::Recovered;
 use quorate_testkit::MemoryStore;
 use quorate_wire::queue::Queues;
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The knowledge of a process about other members.
 #[derive(Debug)]
@@ -24,7 +25,8 @@ pub struct Connections {
     /// Processes to which this one has connected, and processes that have connected to it.
     pub(super) open: BTreeMap<MemberId, PeerIdentity>,
     pub(super) accepted: BTreeMap<MemberId, PeerIdentity>,
-    pub(super) queues: BTreeMap<MemberId, Queues>,
+    /// The queues for each peer, and the number of [`parts`] in them.
+    queues: BTreeMap<MemberId, (Queues, usize)>,
 }
 
 impl Connections {
@@ -76,10 +78,28 @@ impl Connections {
         due
     }
 
-    /// Empties the queues for a peer.
-    pub fn take_queued(&self, peer: MemberId) -> impl Iterator<Item = Envelope> + use<> {
-        let take = |queues: &Queues| [queues.control.take_now(usize::MAX), queues.bulk.take_now(usize::MAX)];
-        self.queues.get(&peer).map(take).unwrap_or_default().into_iter().flatten()
+    pub fn push(&mut self, envelope: Envelope) {
+        let (queues, waiting) = self.queues.entry(envelope.to).or_default();
+        *waiting += parts(&envelope);
+        queues.push(envelope);
+    }
+
+    /// Empties the queues for a peer, in batches of about `limit` bytes. Raft would hide a queue that loses messages.
+    pub fn take_queued(&mut self, peer: MemberId, limit: usize) -> Vec<Vec<Envelope>> {
+        let Some((queues, waiting)) = self.queues.get_mut(&peer) else { return Vec::new() };
+        let mut batches = Vec::new();
+        for queue in [&queues.control, &queues.bulk] {
+            batches.extend(
+                std::iter::repeat_with(|| queue.take_now(limit)).take_while(|batch| !batch.is_empty()),
+            );
+        }
+        let taken: usize = batches.iter().flatten().map(parts).sum();
+        let pushed = std::mem::take(waiting);
+        assert!(
+            taken == pushed,
+            "the queues for n{peer} got {pushed} messages and proposals, but return {taken}"
+        );
+        batches
     }
 
     /// The process of another member has ended, and its connections with it.
@@ -89,5 +109,13 @@ impl Connections {
         }
         self.open.remove(&peer);
         self.addresses.disconnected(peer);
+    }
+}
+
+/// A queue may split a message of forwarded proposals.
+fn parts(envelope: &Envelope) -> usize {
+    match &envelope.message {
+        Message::Forward(ForwardMessage::Request(proposals)) => proposals.len(),
+        _ => 1,
     }
 }

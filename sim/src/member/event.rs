@@ -78,6 +78,8 @@ pub(crate) enum Event<'a> {
     /// The disk begins a sync for the first write in the queue of the process.
     Syncing,
     Durable(&'a DiskWrite),
+    /// The state store has deleted rows, or a whole state.
+    StateDeleted,
     /// The member is the first to commit a configuration. The hosts list it now, instead of `before`.
     Reconfigured {
         entry: LogIndex,

@@ -31,12 +31,8 @@ impl Hosts<'_> {
     pub fn on_dial(&mut self, member: usize) {
         for to in 0..self.world.members.len() {
             if !self.world.members.is_connected(member, to) {
-                self.world
-                    .members
-                    .process(member)
-                    .connections
-                    .take_queued(self.world.members[to].id)
-                    .for_each(drop);
+                let peer = self.world.members[to].id;
+                self.world.members.process_mut(member).connections.take_queued(peer, usize::MAX);
                 self.dial(member, to);
             }
         }
@@ -69,7 +65,7 @@ impl Hosts<'_> {
     }
 
     pub fn on_hello(&mut self, member: usize, from: usize, bytes: &[u8]) {
-        let hello: Hello = self.world.wire.read(MAGIC, bytes, self.world.now);
+        let hello: Hello = self.world.wire.read(MAGIC, bytes, 1, &mut self.world.rng).remove(0);
         let own = self.world.members.process(member).connections.identity.clone();
         let admitted = hello.check(
             own.cluster,

@@ -1,16 +1,19 @@
 //! Sends messages between members and delivers them.
 
+use crate::engine::checker::Checker;
 use crate::engine::counters::FaultClass;
 use crate::engine::network::{Content, Greeting, Packet, Transmission, is_significant};
 use crate::engine::situations::Situation;
+use crate::engine::text::about;
 use crate::member::event::Event;
 use crate::member::host::Illness;
 use crate::member::hosts::Hosts;
 use crate::member::members::index_of;
 use crate::member::world::World;
 use crate::setting::phase::Phase;
+use bytes::Bytes;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
-use quorate_core::member::LogInput;
+use quorate_core::member::{LogEffect, LogInput};
 use quorate_core::storage::codec::encoded;
 use quorate_core::types::MemberId;
 use quorate_wire::frame::Frame;
@@ -60,42 +63,65 @@ impl Hosts<'_> {
             Content::Handshake(_, incarnations) if incarnations != current => {}
             Content::Handshake(Greeting::Hello, _) => self.on_hello(to, from, bytes),
             Content::Handshake(Greeting::Reply, _) => {
-                let reply = world.wire.read(&[], bytes, world.now);
+                let reply = world.wire.read(&[], bytes, 1, &mut world.rng).remove(0);
                 self.on_hello_reply(to, from, reply);
                 self.flush_queues(to, from);
             }
-            Content::Message | Content::Handshake(Greeting::Leave, _) => {
-                let frame: Frame = world.wire.read(&[], bytes, world.now);
-                assert_eq!(frame.check(world.members[from].id), Ok(()), "a frame of member {from}");
-                match frame {
-                    Frame::Message(envelope) => self.on_arrive(to, envelope),
-                    Frame::Leave(reply) => self.on_rejected(to, reply),
-                    frame => panic!("member {from} has not sent {frame:?}"),
-                }
+            Content::Handshake(Greeting::Leave, _) => self.on_frames(packet, 1),
+            Content::Messages(count) => self.on_frames(packet, count),
+        }
+    }
+
+    fn on_frames(&mut self, Packet { from, to, bytes, .. }: &Packet, count: usize) {
+        for frame in self.world.wire.read::<Frame>(&[], bytes, count, &mut self.world.rng) {
+            if let Err(why) = frame.check(self.world.members[*from].id) {
+                self.world.verdict.report(
+                    Checker::Health,
+                    about!([to, from], "{to} rejects a correct frame of {from}: {why}"),
+                );
+            }
+            match frame {
+                Frame::Message(envelope) => self.on_arrive(*to, envelope),
+                Frame::Leave(reply) => self.on_rejected(*to, reply),
+                _ => panic!("member {from} has not sent this kind of frame"),
             }
         }
     }
 
+    /// Some messages wait in their queue for the later ones of the same flush.
     pub fn send(&mut self, member: usize, envelope: Envelope) {
-        let world = &mut self.world;
-
         let to = index_of(envelope.to);
-        if world.members.get(to).is_none_or(|host| host.process.is_none()) {
+        if self.world.members.get(to).is_none_or(|host| host.process.is_none()) {
             return;
         }
-        world.members.process_mut(member).connections.queues.entry(envelope.to).or_default().push(envelope);
-        self.flush_queues(member, to);
-    }
-
-    fn flush_queues(&mut self, member: usize, to: usize) {
-        let members = &self.world.members;
-        if members.is_connected(member, to) {
-            let queued = members.process(member).connections.take_queued(members[to].id);
-            queued.for_each(|envelope| self.write_frame(member, to, envelope));
+        let host = &mut self.world.members[member];
+        let process = host.process.as_mut().expect("only while it sends");
+        process.connections.push(envelope);
+        let is_last = !process
+            .log_effects
+            .iter()
+            .any(|effect| matches!(effect, LogEffect::Send(later) if index_of(later.to) == to));
+        if is_last || host.rng.permille(300) {
+            self.flush_queues(member, to);
         }
     }
 
-    fn write_frame(&mut self, member: usize, to: usize, envelope: Envelope) {
+    /// Writes the waiting messages of each connection in one or more packets.
+    fn flush_queues(&mut self, member: usize, to: usize) {
+        if !self.world.members.is_connected(member, to) {
+            return;
+        }
+        let peer = self.world.members[to].id;
+        let limit = self.world.members[member].rng.long_tail(1, 64 << 10) as usize;
+        for batch in self.world.members.process_mut(member).connections.take_queued(peer, limit) {
+            let batch: Vec<Envelope> =
+                batch.into_iter().filter_map(|envelope| self.pass(member, to, envelope)).collect();
+            self.write_frames(member, to, batch);
+        }
+    }
+
+    /// Returns the message as faults leave it, if they do.
+    fn pass(&mut self, member: usize, to: usize, envelope: Envelope) -> Option<Envelope> {
         let world = &*self.world;
         if let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message
             && world.parameters.tiny
@@ -111,20 +137,27 @@ impl Hosts<'_> {
         if (envelope.message.is_bulk() && (is_dead(member) || is_dead(to)))
             || (loses_transfers && matches!(envelope.message, Message::Raft(RaftMessage::TimeoutNow)))
         {
-            return;
+            return None;
         }
         self.emit(member, &Event::Leaving { to, envelope: &envelope });
+        self.world.intercepted.take().unwrap_or(Some(envelope))
+    }
+
+    fn write_frames(&mut self, member: usize, to: usize, batch: Vec<Envelope>) {
+        let Some(is_bulk) = batch.first().map(|first| first.message.is_bulk()) else { return };
         let world = &mut *self.world;
-        let Some(envelope) = world.intercepted.take().unwrap_or(Some(envelope)) else { return };
         let leaves = world.now + world.network.added_delay;
         let transmission =
-            world.network.send(leaves, member, to, envelope.bytes(), envelope.message.is_bulk());
-        if is_significant(&envelope.message) {
+            world.network.send(leaves, member, to, batch.iter().map(Envelope::bytes).sum(), is_bulk);
+        if batch.iter().any(|envelope| is_significant(&envelope.message)) {
             count_effects(world, to, transmission);
         }
-        let bytes = encoded(PROTOCOL, &Frame::Message(envelope));
+        let content = Content::Messages(batch.len());
+        let frames: Vec<Bytes> =
+            batch.into_iter().map(|envelope| encoded(PROTOCOL, &Frame::Message(envelope))).collect();
+        let bytes = Bytes::from(frames.concat());
         for at in transmission.datagrams() {
-            let packet = Packet { from: member, to, content: Content::Message, bytes: bytes.clone() };
+            let packet = Packet { from: member, to, content, bytes: bytes.clone() };
             world.wire.send(packet, at, world.network.cuts());
         }
     }

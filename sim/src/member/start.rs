@@ -14,6 +14,7 @@ use crate::member::members::{CLUSTER, founders};
 use crate::member::process::Applied;
 use crate::member::timer::Job;
 use crate::member::world::World;
+use bytes::Bytes;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::cluster::joining::Place;
 use quorate_core::cluster::lineage;
@@ -22,7 +23,7 @@ use quorate_core::consensus::{Configuration, Settings};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, stored_applied};
 use quorate_core::member;
 use quorate_core::storage::{ReadFailed, WalOp};
-use quorate_core::types::{LogId, LogIndex};
+use quorate_core::types::{LogId, LogIndex, SegmentId};
 use quorate_core::wal::{Identity, Planner, Recovered, Recovery, WalDamage, bootstrap_entries};
 use quorate_testkit::{MemoryStore, READ_ERROR};
 use std::time::Duration;
@@ -345,8 +346,16 @@ pub fn switch_to_received(world: &mut World, member: usize, recovered: &Recovere
 }
 
 pub fn read_log(world: &World, member: usize, applied: LogIndex) -> Result<Recovered, NoLog> {
-    let host = &world.members[member];
-    let segments = host.disk.segments();
+    recover(world, member, &world.members[member].disk.segments(), applied)
+}
+
+/// Reads a log from these segments, as a start does.
+pub fn recover(
+    world: &World,
+    member: usize,
+    segments: &[(SegmentId, Bytes)],
+    applied: LogIndex,
+) -> Result<Recovered, NoLog> {
     if segments.is_empty() {
         return Err((LogFound::Missing, "there is no segment".into()));
     }

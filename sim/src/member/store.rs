@@ -63,6 +63,11 @@ impl SimStore {
         self.newest().clone()
     }
 
+    /// The rows that every crash leaves.
+    pub fn synced(&self) -> MemoryStore {
+        self.states[0].clone()
+    }
+
     /// The size of all rows.
     pub fn bytes(&self) -> u64 {
         self.newest().bytes()

@@ -2,6 +2,7 @@
 
 use crate::engine::clock::MILLISECOND;
 use crate::engine::text::about;
+use crate::member::event::Event;
 use crate::member::hosts::Hosts;
 use crate::member::store::SimStore;
 use crate::member::timer::Job;
@@ -65,7 +66,9 @@ impl Hosts<'_> {
         let host = &mut self.world.members[member];
         let process = host.process.as_mut().expect("its store works only while it runs");
         process.store_busy = false;
-        let done = match process.tasks.pop_front().expect("something was being done") {
+        let task = process.tasks.pop_front().expect("something was being done");
+        let mut has_deleted = matches!(task, StoreWork::SwitchState { .. } | StoreWork::BeginState { .. });
+        let done = match task {
             StoreWork::Persist { number, batch, .. } => {
                 host.store.commit(&batch);
                 process.persisted = number;
@@ -77,6 +80,7 @@ impl Hosts<'_> {
             }
             StoreWork::Clean(cleaning) => {
                 let deleted = host.store.clean(cleaning);
+                has_deleted = deleted > 0;
                 self.world
                     .trace
                     .log(self.world.now, || about!([member], "{member} deletes {deleted} rows of garbage"));
@@ -110,9 +114,13 @@ impl Hosts<'_> {
             }
             StoreWork::DropState { .. } => {
                 host.receiving = None;
+                self.emit(member, &Event::StateDeleted);
                 return self.pump_store(member);
             }
         };
+        if has_deleted {
+            self.emit(member, &Event::StateDeleted);
+        }
         self.world.send_to_state_half(member, StateInput::Store(done));
         self.pump_store(member);
     }

@@ -16,7 +16,7 @@ use crate::engine::verdict::{Verdict, Violation};
 use crate::faults::Fault;
 use crate::faults::operator::Operator;
 use crate::faults::scene::{Faults, Step};
-use crate::faults::schedule::Schedule;
+use crate::faults::schedule::{DRIFT_PPM_MIN, Schedule};
 use crate::member::hosts::Hosts;
 use crate::member::timer::HostTimer;
 use crate::member::world::World;
@@ -121,6 +121,7 @@ impl Simulation {
     /// Runs the world to its end, or to the first violation.
     pub async fn run(mut self) -> (Outcomes, Option<Box<Remains>>) {
         tasks::begin_at(self.world.now);
+        quorate_core::knobs::make_small(self.world.parameters.small_knobs);
         for member in 0..self.world.members.len() {
             let delay = self.world.members[member].rng.below(50 * MILLISECOND);
             self.world.after(delay, HostTimer::Restart { member, incarnation: 0 });
@@ -181,6 +182,8 @@ impl Simulation {
                 open,
                 v2: recorded(&logs, &self.world.proposed, v2, self.schedule.members),
                 history: sessions.history,
+                is_whole: self.world.release.is_none(),
+                has_good_clocks: self.world.outline.drift_ppm <= DRIFT_PPM_MIN,
             },
             recorded_after: None,
         };

@@ -49,6 +49,8 @@ pub struct Parameters {
     pub fails_log_reads: bool,
     /// If false, a leader accepts membership changes that would cost it its quorum.
     pub strict_reconfig: bool,
+    /// The thresholds of the product that are small, see [`quorate_core::knob`].
+    pub small_knobs: u64,
     /// The leader priorities of the first members. All others have the default.
     pub priorities: Vec<u8>,
 }
@@ -178,6 +180,7 @@ impl Parameters {
             upgrades: seed % 28 >= 25 && !outline.reconfigures,
             fails_log_reads: matches!(seed % 28, 23 | 24),
             strict_reconfig: seed.is_multiple_of(2),
+            small_knobs: small_knobs(apart(46)),
             priorities: priorities(outline, apart(44)),
             apply_stall: if rng.permille(200) {
                 rng.long_tail(50 * MILLISECOND, 1_500 * MILLISECOND)
@@ -306,6 +309,13 @@ fn batch_limits(rng: &mut Rng, mut batch_rng: Rng) -> BatchLimits {
         batch.report_delay = Duration::from_nanos(rng.below(most));
     }
     batch
+}
+
+/// A third of the runs have no small knob, and the others about a quarter or a half of them.
+fn small_knobs(mut rng: Rng) -> u64 {
+    let half = rng.below(u64::MAX);
+    let quarter = half & rng.below(u64::MAX);
+    *rng.pick(&[0, quarter, half])
 }
 
 /// Runs that count terms or measure times after the faults have no priorities.

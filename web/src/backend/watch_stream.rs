@@ -5,6 +5,7 @@ use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
     registry::Registry,
 };
+use quorate_core::knob;
 use quorate_core::{
     types::{StreamId, WatchId},
     watch::{WatchInput, WatchRequest, WatchResponse},
@@ -197,7 +198,7 @@ pub fn open(
     stream: StreamId,
     metrics: &WatchMetrics,
 ) -> (WatchSender, WatchReceiver) {
-    let (sender, requests) = mpsc::channel(STREAM_REQUESTS);
+    let (sender, requests) = mpsc::channel(knob!(STREAM_REQUESTS, 1));
     let (responses, receiver) = responses(metrics);
     let drained = Arc::new(Drained::default());
     spawn(carry(hub, stream, responses, requests, Arc::clone(&drained)));

@@ -6,6 +6,7 @@ use prost::{
     Message as _,
     encoding::{self, WireType},
 };
+use quorate_core::knob;
 use quorate_core::kv::mvcc::EncodedKeyValue;
 use serde::Serialize;
 
@@ -64,7 +65,7 @@ impl Message {
         }
         encoding::encode_key(number, WireType::LengthDelimited, &mut self.tail);
         encoding::encode_varint(kv.len() as u64, &mut self.tail);
-        if self.shares && kv.len() >= SHARED_BYTES_MIN {
+        if self.shares && kv.len() >= knob!(SHARED_BYTES_MIN, 40) {
             self.defer(kv.len() as u64, 0, Part::Shared(kv.clone()));
         } else {
             self.tail.extend_from_slice(kv);

@@ -20,6 +20,7 @@ use futures::{
     FutureExt as _, StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
+use quorate_core::knob;
 use quorate_core::{
     command::RequestError, kv::mvcc::Meter, machine::View, storage::StateReader, watch::WatchEvent,
 };
@@ -71,12 +72,18 @@ impl Message {
         }
         let pieces = move |WithPermit::<Bytes> { response, permit }| {
             // The transport of gRPC sends a piece without a copy of it.
-            let is_large = format == Format::Protobuf && response.len() as u64 > SLICE_BYTES + largest_bytes;
+            let is_large = format == Format::Protobuf
+                && response.len() as u64 > knob!(SLICE_BYTES, 2 << 10) + largest_bytes;
             let piece_bytes = if is_whole || is_large { usize::MAX } else { PIECE_BYTES };
             let mut slice = ResponseBody::new(response, permit);
             stream::iter(std::iter::from_fn(move || slice.next_piece(piece_bytes).map(Ok)))
         };
-        Body::Pieces(self.into_slices(service, call(), SLICE_BYTES).map_ok(pieces).try_flatten().boxed())
+        Body::Pieces(
+            self.into_slices(service, call(), knob!(SLICE_BYTES, 2 << 10))
+                .map_ok(pieces)
+                .try_flatten()
+                .boxed(),
+        )
     }
 
     /// Each slice ends after the key-value that reaches `usual_bytes`, or earlier. On a busy machine, that size is
@@ -133,7 +140,7 @@ impl Slices {
                     return Some(shared);
                 }
                 Part::Events(events, mut sent) => {
-                    sent += self.encoder.some_events(&events[sent..], EVENTS_BYTES);
+                    sent += self.encoder.some_events(&events[sent..], knob!(EVENTS_BYTES, 250));
                     let mut next = self.encoder.take_parts();
                     next.extend((sent < events.len()).then_some(Part::Events(events, sent)));
                     next.append(&mut self.parts);
@@ -178,7 +185,7 @@ impl Slices {
             Ok::<_, RequestError>((slice, reserved, self))
         });
         let (slice, reserved, mut rest) =
-            match (whole_bytes <= INLINE_BYTES).then(|| (&mut work).now_or_never()) {
+            match (whole_bytes <= knob!(INLINE_BYTES, 300)).then(|| (&mut work).now_or_never()) {
                 Some(Some(done)) => done?,
                 _ => call.in_turns(&service.server, first_bulk_slice(whole_bytes), work).await??,
             };
@@ -189,12 +196,13 @@ impl Slices {
 
     fn missing_sort_bytes(&self) -> Option<usize> {
         let Some(Part::KeyValues(_, unread)) = self.parts.front() else { return None };
-        Some(unread.sort_bytes() as usize).filter(|bytes| *bytes > UNCOUNTED_BYTES && self.sorting.is_none())
+        Some(unread.sort_bytes() as usize)
+            .filter(|bytes| *bytes > knob!(UNCOUNTED_BYTES, 100) && self.sorting.is_none())
     }
 
     /// The next slice, with about this many bytes.
     async fn read(&mut self, view: &View<impl StateReader>, bytes: usize) -> Result<Vec<u8>, RequestError> {
-        let mut meter = Meter::new(SLICE_BYTES, 0);
+        let mut meter = Meter::new(knob!(SLICE_BYTES, 2 << 10), 0);
         while self.missing_sort_bytes().is_none() {
             let encoder = &mut self.encoder;
             let room = bytes.saturating_sub(encoder.tail.len());
@@ -215,7 +223,8 @@ impl Slices {
                     unread.bytes() == 0
                 }
                 Some(Part::UnreadEvents(unread)) if room > 0 => {
-                    let events = view.read_events(unread, wanted.min(SLICE_BYTES), &mut meter).await?;
+                    let events =
+                        view.read_events(unread, wanted.min(knob!(SLICE_BYTES, 2 << 10)), &mut meter).await?;
                     events.iter().for_each(|event| encoder.event(event));
                     unread.bytes() == 0
                 }

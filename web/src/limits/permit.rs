@@ -8,6 +8,7 @@ use super::{
 use crate::runtime::{Task, now, spawn_owned};
 use bytes::Bytes;
 use quorate_core::command::limit::Limit;
+use quorate_core::knob;
 use std::{
     sync::{
         Arc, OnceLock, Weak,
@@ -59,7 +60,7 @@ impl Limits {
 
     /// Counts a response that is in memory already.
     pub fn count_response(self: &Arc<Self>, connection: Option<&Connection>, bytes: usize) -> ResponsePermit {
-        if bytes <= UNCOUNTED_BYTES {
+        if bytes <= knob!(UNCOUNTED_BYTES, 100) {
             return ResponsePermit::default();
         }
         let mut reserved = self.claim(Pool::Responses, connection);

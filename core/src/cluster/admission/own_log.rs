@@ -61,7 +61,8 @@ impl OwnLog {
         // The confirmations of the members are entries too. They must not count as growth, or an idle cluster
         // would keep confirming its logs forever.
         let has_grown = last.index.0 > confirmed.index.0 + 2 * members;
-        let is_due = is_first || has_grown && now.since(self.proposed) >= CONFIRM_INTERVAL;
+        let is_due = is_first
+            || has_grown && now.since(self.proposed) >= knob!(CONFIRM_INTERVAL, Duration::from_secs(5));
         if !is_due || members < 2 || last.index > durable {
             return None;
         }

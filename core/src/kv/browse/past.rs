@@ -72,7 +72,7 @@ impl<R: StateReader> View<R> {
                 let path = end.map_or(key, |end| &key[..=scope.prefix.len() + end]);
                 let is_new = children.last().is_none_or(|last| last.path[..] != *path);
                 let is_full = children.len() == PAGE_ENTRIES_MAX || key_bytes >= PAGE_KEY_BYTES;
-                if work >= SLICE_BYTES || (is_new && is_full) {
+                if work >= knob!(SLICE_BYTES, 8 << 10) || (is_new && is_full) {
                     return Ok(PastSlice { children, next: Some(Bytes::copy_from_slice(key)) });
                 }
                 work += KEY_WORK_BYTES + key.len();

@@ -147,7 +147,7 @@ impl<R: StateReader> Search<'_, R> {
                 } else {
                     self.add(key, &[], &[]);
                 }
-                if unread.len() == VALUES_AT_ONCE {
+                if unread.len() == knob!(VALUES_AT_ONCE, 2) {
                     self.visit_all(&core::mem::take(&mut unread))?;
                 }
             }
@@ -211,8 +211,8 @@ impl<R: StateReader> Search<'_, R> {
     }
 
     /// `unread`: keys that may still become matches.
-    const fn is_full(&self, unread: usize) -> bool {
-        self.work >= SLICE_BYTES
+    fn is_full(&self, unread: usize) -> bool {
+        self.work >= knob!(SLICE_BYTES, 8 << 10)
             || self.matches.len() + unread >= PAGE_ENTRIES_MAX
             || self.key_bytes >= PAGE_KEY_BYTES
     }

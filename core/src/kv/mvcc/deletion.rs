@@ -77,7 +77,7 @@ impl Deletion {
         let mut piece =
             self.piece.take().unwrap_or_else(|| Piece { first: id, first_key: key.into(), keys: 0, lease });
         piece.keys += 1;
-        if !is_last && piece.keys < PIECE_KEYS_MAX {
+        if !is_last && piece.keys < knob!(PIECE_KEYS_MAX, 3) {
             self.piece = Some(piece);
             return (tombstone(id, key).without_row(), Stored::InPiece);
         }

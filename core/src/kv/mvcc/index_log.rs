@@ -88,10 +88,10 @@ impl IndexLog {
     pub fn note(&mut self, key: &[u8], version: &Version, batch: &mut WriteBatch) {
         put_string(key, &mut self.changes);
         self.changes.extend_from_slice(&version.pack());
-        if self.changes.len() >= ROW_BYTES {
+        if self.changes.len() >= knob!(ROW_BYTES, 300) {
             self.flush(batch);
             // More changes of a large command follow.
-            self.changes.reserve(ROW_BYTES + ROW_BYTES / 8);
+            self.changes.reserve(knob!(ROW_BYTES, 300) + knob!(ROW_BYTES, 300) / 8);
         }
     }
 
@@ -147,7 +147,7 @@ impl IndexLog {
         let is_ahead = self.checkpoint_bytes > self.backlog_bytes * LEAD_FACTOR;
         let leaves = if is_ahead { leaves.div_ceil(SMALL_ROW_SHARE) } else { leaves };
         let mut piece = Vec::new();
-        let is_complete = writer.write(leaves, ROW_BYTES, &mut piece);
+        let is_complete = writer.write(leaves, knob!(ROW_BYTES, 300), &mut piece);
         self.checkpoint_bytes += self.append(LEAVES, &piece, batch);
         self.writing = (!is_complete).then_some((first, writer));
         is_complete.then(|| {
@@ -274,7 +274,7 @@ struct Change<'a> {
 impl Replay {
     /// Returns the backlog of the row.
     fn add(&mut self, kind: u8, body: &[u8]) -> Result<u64, ReadFailed> {
-        if kind == PIECE || self.waiting.len() + body.len() > SORTED_BYTES_MAX {
+        if kind == PIECE || self.waiting.len() + body.len() > knob!(SORTED_BYTES_MAX, 2_000) {
             self.flush()?;
         }
         match kind {
@@ -317,7 +317,7 @@ impl Replay {
         while !rest.is_empty() {
             changes.push(self.take_change(&mut rest).map_err(damaged_changes)?);
         }
-        if changes.len() >= SORTED_CHANGES_MIN {
+        if changes.len() >= knob!(SORTED_CHANGES_MIN, 2) {
             // The changes of one key keep their order.
             changes.sort_by_key(|change| change.key);
         }

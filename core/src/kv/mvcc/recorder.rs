@@ -42,7 +42,7 @@ impl Recorder<'_> {
     fn add_row(&mut self, id: RevisionId, row: Row) {
         let row_key = revision_key(id);
         if self.row_keys.capacity() < row_key.len() {
-            *self.row_keys = BytesMut::with_capacity(SHARED_KEYS * row_key.len());
+            *self.row_keys = BytesMut::with_capacity(knob!(SHARED_KEYS, 2) * row_key.len());
         }
         self.row_keys.extend_from_slice(&row_key);
         self.batch.put(Table::Revisions, self.row_keys.split().freeze(), row.into_stored());

@@ -87,7 +87,7 @@ pub(super) async fn ranked<R: StateReader>(
     loop {
         let mut run = Vec::new();
         let mut bytes = 0;
-        while bytes < RUN_BYTES
+        while bytes < knob!(RUN_BYTES, 4 * KEY_BYTES)
             && left > 0
             && let Some(key) = keys.next()
         {
@@ -109,7 +109,7 @@ pub(super) async fn ranked<R: StateReader>(
         let mut sorted: Vec<_> = run.iter().map(|(key, _)| *key).take(kept(of.request)).collect();
         drop(run);
         runs += 1;
-        let is_last = bytes < RUN_BYTES;
+        let is_last = bytes < knob!(RUN_BYTES, 4 * KEY_BYTES);
         for _ in 0..if is_last { waiting.len() } else { runs.trailing_zeros() as usize } {
             sorted = merge(of, [&waiting.pop().expect("a run of the same size"), &sorted], meter).await?;
         }

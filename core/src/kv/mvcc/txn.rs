@@ -217,7 +217,7 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         reply_bytes: Option<u64>,
     ) -> Self {
         let next = RevisionId { main: store.revision.next(), sub: 0 };
-        let reply = reply_bytes.map(|bytes| Meter::new(APPLY_READ_BYTES, bytes));
+        let reply = reply_bytes.map(|bytes| Meter::new(knob!(APPLY_READ_BYTES, 200), bytes));
         Self { store, recorder, deletion, values, next, reply, defers: false }
     }
 

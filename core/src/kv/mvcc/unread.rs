@@ -113,7 +113,7 @@ impl Unread {
                 let Some(key) = key else { continue };
                 sum += selection.field_bytes(&key);
                 found.push(key);
-                if sum >= most || found.len() == CHUNK_KEYS_MAX {
+                if sum >= most || found.len() == knob!(CHUNK_KEYS_MAX, 3) {
                     self.continue_after(&key.0.key());
                     break;
                 }
@@ -126,7 +126,7 @@ impl Unread {
             while let Some(key) = self.order.pop_front() {
                 sum += key.field_bytes;
                 kvs.push(key.fetch(&selection, meter).await?);
-                if sum >= most || kvs.len() == CHUNK_KEYS_MAX {
+                if sum >= most || kvs.len() == knob!(CHUNK_KEYS_MAX, 3) {
                     break;
                 }
             }

@@ -118,7 +118,7 @@ impl LogHalf {
                 let (own, theirs): (Vec<Call>, Vec<Call>) =
                     calls.into_iter().partition(|(caller, _)| caller.member == self.member);
                 self.leases.open -= own.len();
-                for calls in own.chunks(CALLS_PER_MESSAGE) {
+                for calls in own.chunks(knob!(CALLS_PER_MESSAGE, 1)) {
                     self.leases.outbox.push((leader, LeaseMessage::Request(calls.to_vec())));
                 }
                 self.reject_lease_calls(now, theirs.into_iter().map(|(caller, _)| caller));
@@ -157,7 +157,7 @@ impl LogHalf {
             }
         }
         for (to, answers) in theirs {
-            for answers in answers.chunks(CALLS_PER_MESSAGE) {
+            for answers in answers.chunks(knob!(CALLS_PER_MESSAGE, 1)) {
                 self.leases.outbox.push((to, LeaseMessage::Reply(answers.to_vec())));
             }
         }

@@ -29,7 +29,7 @@ pub(super) fn check(facts: &mut Facts, member: usize, reported: WriteNumber, sen
     };
     let mirror = &facts.members[member];
     if !mirror.durable_state.covers(sent.term, vote) {
-        return wrong(Checker::VoteOnce, format!("its disk has {:?}", mirror.durable_state));
+        return wrong(Checker::VoteOnce, format!("its disk has {}", mirror.durable_state));
     }
     // A second vote of a wiped member shows that other members have wrongly accepted it.
     if matches!(message, RaftMessage::Vote { .. })

@@ -3,6 +3,7 @@
 use crate::engine::hash::Hash128;
 use quorate_core::types::{LogId, LogIndex, MemberId, Revision, Term, WriteNumber};
 use std::collections::VecDeque;
+use std::fmt;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mirror {
@@ -22,14 +23,23 @@ pub(super) struct Mirror {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct HardState {
-    pub(super) term: Term,
-    pub(super) vote: Option<MemberId>,
+pub struct HardState {
+    pub term: Term,
+    pub vote: Option<MemberId>,
+}
+
+impl fmt::Display for HardState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.vote {
+            Some(vote) => write!(f, "term {} with a vote for n{vote}", self.term),
+            None => write!(f, "term {} without a vote", self.term),
+        }
+    }
 }
 
 impl HardState {
     /// Whether a member with this state can neither return to an earlier term nor contradict the vote.
-    pub(super) fn covers(self, term: Term, vote: Option<MemberId>) -> bool {
+    pub fn covers(self, term: Term, vote: Option<MemberId>) -> bool {
         self.term > term || (self.term == term && (vote.is_none() || vote == self.vote))
     }
 }

@@ -20,6 +20,7 @@ use crate::{
 };
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use prost::Message as _;
+use quorate_core::knob;
 use quorate_core::{
     command::{Compact, Op, OpReply, Range, RequestError, SortTarget, Txn},
     kv::mvcc::Meter,
@@ -49,7 +50,7 @@ impl<B: Backend> Service<B> {
         let reply = async {
             let view = self.range_view(&range, &mut step).await?;
             step.range_begun = Some(now());
-            self.evaluate(view, Op::Range(range), INLINE_BYTES, call).await
+            self.evaluate(view, Op::Range(range), knob!(INLINE_BYTES, 300), call).await
         };
         let reply = reply.await;
         step.end(reply, Outcome::of_op)
@@ -66,13 +67,14 @@ impl<B: Backend> Service<B> {
     ) -> Result<OpReply, ApiError> {
         let limits = self.server.limits();
         let connection = call.connection.as_ref();
-        let room = limits.claim(Pool::Responses, connection).room().max(UNCOUNTED_BYTES);
-        let meter = Meter::new(INLINE_BYTES, reply_bytes.min(room as u64));
+        let room = limits.claim(Pool::Responses, connection).room().max(knob!(UNCOUNTED_BYTES, 100));
+        let meter = Meter::new(knob!(INLINE_BYTES, 300), reply_bytes.min(room as u64));
         if let Some(reply) = view.read(&op, meter).now_or_never() {
             return Ok(reply?);
         }
         let sort_bytes = view.sort_bytes(&op);
-        let meter = Meter::new(SLICE_BYTES, reply_bytes.min(UNCOUNTED_BYTES as u64));
+        let meter =
+            Meter::new(knob!(SLICE_BYTES, 2 << 10), reply_bytes.min(knob!(UNCOUNTED_BYTES, 100) as u64));
         // Many lists that begin together would otherwise take all processors to add up their sizes.
         let estimated_bytes = Self::estimate_reply_bytes(&view, &op).unwrap_or(0);
         let read = async move { view.read(&op, meter).await }.boxed();
@@ -86,7 +88,8 @@ impl<B: Backend> Service<B> {
             _ => return None,
         };
         let sample = Op::Range(Range { limit: SAMPLED_KEYS, sort_target: SortTarget::Key, ..range.clone() });
-        let Ok(OpReply::Range(sample)) = view.read(&sample, Meter::new(INLINE_BYTES, 0)).now_or_never()?
+        let Ok(OpReply::Range(sample)) =
+            view.read(&sample, Meter::new(knob!(INLINE_BYTES, 300), 0)).now_or_never()?
         else {
             return None;
         };
@@ -195,7 +198,7 @@ impl<B: Backend> Service<B> {
             reply.deferred().iter().filter_map(|range| Some(range.unread.as_ref()?.sort_bytes())).max();
         let Some(sort_bytes) = sort_bytes else { return Ok(reply) };
         let view = self.backend.current();
-        let meter = Meter::new(SLICE_BYTES, UNCOUNTED_BYTES as u64);
+        let meter = Meter::new(knob!(SLICE_BYTES, 2 << 10), knob!(UNCOUNTED_BYTES, 100) as u64);
         self.read_in_turns(
             sort_bytes as usize,
             0,
@@ -240,7 +243,7 @@ impl<B: Backend> Service<B> {
         let reply = async {
             let view = self.recorded_view(consistency, &mut step).await?;
             view.check_may_read(call.context.caller, &txn)?;
-            self.evaluate(view, Op::Txn(txn), UNCOUNTED_BYTES as u64, call).await
+            self.evaluate(view, Op::Txn(txn), knob!(UNCOUNTED_BYTES, 100) as u64, call).await
         };
         let reply = reply.await;
         if let Ok(OpReply::Txn(reply)) = &reply {

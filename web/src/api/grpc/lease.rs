@@ -13,6 +13,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use prost::Message as _;
+use quorate_core::knob;
 use quorate_core::{
     command::{LeaseGrant, LeaseRevoke},
     kv::lease::LeaseCall,
@@ -84,7 +85,7 @@ impl<B: Backend> Service<B> {
                     Ok(response?)
                 }
             })
-            .buffered(KEEP_ALIVES_AHEAD);
+            .buffered(knob!(KEEP_ALIVES_AHEAD, 2));
         let state = (responses.boxed(), self.server.stopping());
         let until_stop = stream::try_unfold(state, |(mut responses, mut stopping)| async move {
             let is_stopping = stopping.has_begun();

@@ -11,6 +11,7 @@ use crate::{
     service::{Call, INLINE_BYTES, Service},
 };
 use bytes::Bytes;
+use quorate_core::knob;
 use quorate_core::{
     command::{Proposable as _, RequestError, Txn, TxnReply, encode_command},
     kv::{
@@ -181,8 +182,8 @@ impl<B: Backend> Changes<B> {
             }
             if let Some((revision, unread)) = self.unread.as_mut().filter(|(_, unread)| unread.bytes() > 0) {
                 let view = self.backend.current();
-                let mut meter = Meter::new(INLINE_BYTES, 0);
-                match view.read_events(unread, INLINE_BYTES, &mut meter).await {
+                let mut meter = Meter::new(knob!(INLINE_BYTES, 300), 0);
+                match view.read_events(unread, knob!(INLINE_BYTES, 300), &mut meter).await {
                     Err(RequestError::ReadTooSlowly) => return Ok(None),
                     events => self.events.extend(events?.into_iter().map(|event| (*revision, event))),
                 }

@@ -19,6 +19,7 @@ use crate::{
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _};
 use prost::Message;
+use quorate_core::knob;
 use std::{pin::Pin, sync::Arc};
 
 pub(crate) fn routes<B: Backend>(service: Service<B>) -> Routes {
@@ -184,10 +185,10 @@ where
             Ok(serve(service, request, call).boxed())
         };
         let service = Arc::clone(&service);
-        let may_be_long = message.len() > INLINE_FIELDS && Q::METHOD == pb::TxnRequest::METHOD;
+        let may_be_long = message.len() > knob!(INLINE_FIELDS, 20) && Q::METHOD == pb::TxnRequest::METHOD;
         let fields =
             if may_be_long { txn_fields(&message, service.server.options().fields_max()) } else { 0 };
-        if fields <= INLINE_FIELDS {
+        if fields <= knob!(INLINE_FIELDS, 20) {
             return begin(service, message, call);
         }
         Ok(long_txn(service, message, fields, call, Box::new(begin)))

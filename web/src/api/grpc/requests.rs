@@ -20,6 +20,7 @@ use prost::{
     Message,
     encoding::{decode_key, decode_varint, skip_field},
 };
+use quorate_core::knob;
 use std::{
     future::poll_fn,
     io::Read as _,
@@ -218,7 +219,7 @@ impl Requests {
         // The real size of a compressed message is not known yet.
         let bytes = if self.prefix[0] == 0 { length } else { limit };
         let window = self.server.options().stream_window_bytes();
-        if bytes <= UNCOUNTED_BYTES {
+        if bytes <= knob!(UNCOUNTED_BYTES, 100) {
             return Ok(());
         }
         let mut whole = self.claim(Pool::Requests);

@@ -17,6 +17,7 @@ use futures::{
 use http::{HeaderMap, HeaderValue, Response, header::CONTENT_TYPE};
 use http_body::Frame;
 use prost::Message;
+use quorate_core::knob;
 use std::{
     fmt,
     pin::Pin,
@@ -150,7 +151,7 @@ impl Responses {
         let mut batch = Vec::new();
         let mut bytes = 0;
         while let Source::Pieces(pieces) = &mut self.rest
-            && bytes < BATCH_BYTES
+            && bytes < knob!(BATCH_BYTES, 150)
         {
             match pieces.poll_next_unpin(context) {
                 Poll::Ready(Some(Ok(Piece { bytes: piece, is_counted }))) => {
@@ -158,7 +159,7 @@ impl Responses {
                         record.sent();
                     }
                     bytes += piece.len();
-                    if piece.len() >= BATCH_BYTES && !batch.is_empty() {
+                    if piece.len() >= knob!(BATCH_BYTES, 150) && !batch.is_empty() {
                         self.next = Some(piece);
                     } else {
                         batch.push(piece);
@@ -175,7 +176,11 @@ impl Responses {
 }
 
 fn take_frame(bytes: &mut Bytes) -> Bytes {
-    if bytes.len() <= FRAME_BYTES { std::mem::take(bytes) } else { bytes.split_to(FRAME_BYTES) }
+    if bytes.len() <= knob!(FRAME_BYTES, 200) {
+        std::mem::take(bytes)
+    } else {
+        bytes.split_to(knob!(FRAME_BYTES, 200))
+    }
 }
 
 /// The prefix of a message of this size.

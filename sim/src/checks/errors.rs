@@ -1,0 +1,314 @@
+//! Every error that a client of keys, leases, watches or locks receives is a claim, and must be true.
+//!
+//! The texts and codes here are etcd's. They share nothing with the table of `web`.
+
+use crate::checks::check::{Check, ClusterView};
+use crate::checks::ensure::ensure;
+use crate::clients::event::{CallEvent, ClientEvent};
+use crate::engine::checker::Checker;
+use crate::engine::clock::{Nanos, SECOND};
+use crate::engine::text::about;
+use crate::member::event::Event;
+use crate::member::host::Half;
+use quorate_checker::history::{Keys, OpId, Outcome, Put, Refused, Request};
+use quorate_core::command::RequestError;
+use quorate_web::proto::etcdserverpb::ResponseHeader;
+use std::collections::BTreeMap;
+use tonic::Code;
+
+/// A stream that requires a leader ends after three election timeouts without one. The fourth is for the timer.
+const LEADERLESS_TIMEOUTS_MAX: Nanos = 4;
+/// A write that waits for room in a handler times out after this time, as in etcd.
+const WRITE_TIME: Nanos = 7 * SECOND;
+const SERVICES: [&str; 5] =
+    ["/etcdserverpb.KV/", "/etcdserverpb.Lease/", "/etcdserverpb.Watch/", "/v3lockpb.", "/v3electionpb."];
+
+const NO_KEY: &str = "etcdserver: key is not provided";
+const VALUE_PROVIDED: &str = "etcdserver: value is provided";
+const LEASE_PROVIDED: &str = "etcdserver: lease is provided";
+const DUPLICATE_KEY: &str = "etcdserver: duplicate key given in txn request";
+const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
+
+#[derive(Debug, Default)]
+pub(crate) struct ErrorChecks {
+    calls: BTreeMap<OpId, Call>,
+    members: BTreeMap<usize, Past>,
+}
+
+#[derive(Debug)]
+struct Call {
+    began: Nanos,
+    deadline: Option<Nanos>,
+    require_leader: bool,
+    /// As in etcd, locks and elections keep the text of an error, but not always its code.
+    is_relayed: bool,
+    /// The errors that the member has given to the handler.
+    rejections: Vec<RequestError>,
+}
+
+/// The last times at which something was true of a member.
+#[derive(Clone, Copy, Debug, Default)]
+struct Past {
+    had_leader: Nanos,
+    had_no_leader: Option<Nanos>,
+    was_learner: Option<Nanos>,
+    was_diverged: Option<Nanos>,
+    /// A read error was planned for its state store.
+    could_fail: Option<Nanos>,
+}
+
+impl Check for ErrorChecks {
+    fn on_member(&mut self, cluster: &ClusterView, member: usize, event: &Event) {
+        match event {
+            Event::Started { .. } => {
+                self.members.insert(member, Past { had_leader: cluster.now, ..Past::default() });
+            }
+            Event::Turn { half: Half::Log, .. } | Event::Published { .. } => {}
+            _ => return,
+        }
+        self.follow(cluster, member);
+    }
+
+    fn on_client(&mut self, cluster: &ClusterView, event: &ClientEvent) {
+        let (checker, member, op, result) = match *event {
+            ClientEvent::Call { member, op, ref event } => {
+                self.follow(cluster, member);
+                let checker = if matches!(event, CallEvent::Header(_) | CallEvent::Wrong(_)) {
+                    Checker::Responses
+                } else {
+                    Checker::Errors
+                };
+                (checker, member, op, self.on_call(cluster, member, op, event))
+            }
+            ClientEvent::Returned { member, op, ref request, ref outcome, .. } => {
+                (Checker::Errors, member, op, check_validity(request, outcome))
+            }
+            _ => return,
+        };
+        if let Err(text) = result {
+            cluster.verdict.report(checker, about!([op, member], "operation {op} at {member} {text}"));
+        }
+    }
+}
+
+impl ErrorChecks {
+    /// `u64::MAX` stands for "still true", so that the time of the change is not missed.
+    fn follow(&mut self, cluster: &ClusterView, member: usize) {
+        let host = &cluster.members[member];
+        let process = cluster.members.process(member);
+        let status = process.log.status();
+        let past = self.members.entry(member).or_default();
+        let planned = host.store.fail_read(0);
+        host.store.fail_read(planned);
+        let note = |last: &mut Option<Nanos>, is_true: bool| {
+            *last = if is_true { Some(Nanos::MAX) } else { last.map(|last| last.min(cluster.now)) }
+        };
+        if past.had_no_leader != Some(Nanos::MAX) {
+            past.had_leader = cluster.now;
+        }
+        note(&mut past.had_no_leader, status.leader.is_none());
+        note(&mut past.was_learner, status.is_learner);
+        note(&mut past.was_diverged, process.view.check_not_diverged().is_err());
+        note(&mut past.could_fail, planned > 0);
+    }
+
+    fn on_call(
+        &mut self,
+        cluster: &ClusterView,
+        member: usize,
+        op: OpId,
+        event: &CallEvent,
+    ) -> Result<(), String> {
+        let past = self.members[&member];
+        match (event, self.calls.get_mut(&op)) {
+            (&CallEvent::Began { ref path, timeout, require_leader }, _) => {
+                self.calls.remove(&op);
+                if SERVICES.iter().any(|service| path.starts_with(service)) {
+                    let deadline = timeout.map(|timeout| cluster.now + timeout);
+                    self.calls.insert(
+                        op,
+                        Call {
+                            began: cluster.now,
+                            deadline,
+                            require_leader,
+                            is_relayed: path.starts_with("/v3"),
+                            rejections: Vec::new(),
+                        },
+                    );
+                }
+            }
+            (CallEvent::Wrong(text), _) => return Err(text.clone()),
+            (CallEvent::Header(header), _) => return check_header(cluster, member, header.as_ref()),
+            (CallEvent::Rejected(error), Some(call)) => call.rejections.push(error.clone()),
+            (CallEvent::Failed { code, text }, Some(call)) => {
+                return call.check_error(cluster, past, *code, text);
+            }
+            (&CallEvent::Waiting(waited), Some(_)) => {
+                let running_since = cluster.members[member].running_since.unwrap_or_default();
+                let leaderless = waited.min(cluster.now - past.had_leader.max(running_since));
+                let timeouts = leaderless / cluster.parameters.election;
+                ensure!(
+                    timeouts <= LEADERLESS_TIMEOUTS_MAX,
+                    "requires a leader, but still waits after {timeouts} election timeouts without one"
+                );
+            }
+            (_, None) => {}
+        }
+        Ok(())
+    }
+}
+
+impl Call {
+    fn check_error(&self, cluster: &ClusterView, past: Past, code: Code, text: &str) -> Result<(), String> {
+        use RequestError as Member;
+        let was = |last: Option<Nanos>| last.is_some_and(|last| last >= self.began);
+        let was_told = |is_meant: fn(&Member) -> bool| self.rejections.iter().any(is_meant);
+        let (expected, is_true) = match text.strip_prefix("etcdserver: ").unwrap_or(text) {
+            "context deadline exceeded" => {
+                (Code::DeadlineExceeded, self.deadline.is_some_and(|deadline| deadline <= cluster.now))
+            }
+            "request timed out" => (
+                Code::Unavailable,
+                was_told(|error| matches!(error, Member::TimedOut { .. }))
+                    || (was(past.had_no_leader) && self.began + WRITE_TIME <= cluster.now),
+            ),
+            "request timed out, possibly due to previous leader failure" => {
+                (Code::Unavailable, was_told(|error| matches!(error, Member::OutcomeUnknown { .. })))
+            }
+            "no leader" => (
+                Code::Unavailable,
+                was_told(|error| matches!(error, Member::NoLeader))
+                    || (self.require_leader && was(past.had_no_leader)),
+            ),
+            "leader changed" => (Code::Unavailable, was_told(|error| matches!(error, Member::LeaderChanged))),
+            "server stopped" => (
+                Code::Unavailable,
+                was_told(|error| matches!(error, Member::Stopped | Member::StorageFailed))
+                    || was(past.could_fail)
+                    || cluster.outline.may_rot,
+            ),
+            "rpc not supported for learner" => (Code::FailedPrecondition, was(past.was_learner)),
+            "this member's state differs from the others' and is being replaced" => (
+                Code::Unavailable,
+                was_told(|error| matches!(error, Member::Diverged)) || was(past.was_diverged),
+            ),
+            // The handlers have limits of their own, which only tiny runs reach.
+            "too many requests" => (
+                Code::Unknown,
+                was_told(|error| matches!(error, Member::TooManyRequests(_))) || cluster.parameters.tiny,
+            ),
+            "mvcc: database space exceeded" => {
+                (Code::ResourceExhausted, was_told(|error| matches!(error, Member::NoSpace)))
+            }
+            "corrupt cluster" => (Code::DataLoss, was_told(|error| matches!(error, Member::Corrupt))),
+            "the response was read too slowly, and its revision has been compacted; ask again" => {
+                (Code::Unavailable, self.began < cluster.now)
+            }
+            // The history of the clients shows whether these are true. For locks, their own check does.
+            "mvcc: required revision has been compacted" | "mvcc: required revision is a future revision" => {
+                (Code::OutOfRange, !self.is_relayed)
+            }
+            "key not found" => (Code::InvalidArgument, !self.is_relayed),
+            "lease already exists" => (Code::FailedPrecondition, !self.is_relayed),
+            "requested lease not found" => (Code::NotFound, true),
+            "mutex: session is expired" | "election: not leader" | "election: no leader" => {
+                (Code::Unknown, self.is_relayed)
+            }
+            // The check of users and roles judges these.
+            "permission denied" => (Code::PermissionDenied, cluster.outline.authenticates),
+            "invalid auth token" => (Code::Unauthenticated, cluster.outline.authenticates),
+            "user name is empty" | "revision of auth store is old" => {
+                (Code::InvalidArgument, cluster.outline.authenticates)
+            }
+            _ => (
+                Code::InvalidArgument,
+                !self.is_relayed && [NO_KEY, VALUE_PROVIDED, LEASE_PROVIDED, DUPLICATE_KEY].contains(&text),
+            ),
+        };
+        ensure!(is_true, "fails with \"{text}\", but nothing during the call was a reason for that");
+        let has_code = code == expected || (self.is_relayed && code == Code::Unknown);
+        ensure!(
+            has_code,
+            "fails with \"{text}\" and the gRPC code {} instead of {}",
+            code as i32,
+            expected as i32
+        );
+        Ok(())
+    }
+}
+
+fn check_header(cluster: &ClusterView, member: usize, header: Option<&ResponseHeader>) -> Result<(), String> {
+    let header = header.ok_or("gets a response without a header")?;
+    let status = cluster.members.process(member).log.status();
+    ensure!(
+        header.cluster_id != 0 && header.member_id == status.member.0,
+        "gets a header that names member {:x} of cluster {:x}",
+        header.member_id,
+        header.cluster_id
+    );
+    ensure!(
+        header.raft_term <= status.term.0,
+        "gets a header with term {}, but the member is in term {}",
+        header.raft_term,
+        status.term
+    );
+    Ok(())
+}
+
+/// An invalid request is rejected, and a request is rejected as invalid only if it is.
+fn check_validity(request: &Request, outcome: &Outcome) -> Result<(), String> {
+    let mut parts = Vec::new();
+    flatten(request, &mut parts);
+    let puts = || parts.iter().filter_map(|part| if let Request::Put(put) = part { Some(put) } else { None });
+    let is_empty = |keys: &Keys| keys.end.as_ref().is_some_and(|end| !end.is_empty() && *end <= keys.key);
+    let faults = [
+        (NO_KEY, puts().any(|put| put.key.is_empty())),
+        (VALUE_PROVIDED, puts().any(|put| put.ignore_value && !put.value.is_empty())),
+        (LEASE_PROVIDED, puts().any(|put| put.ignore_lease && put.lease != 0)),
+        (EMPTY_RANGE, matches!(request, Request::Watch(watch) if is_empty(&watch.keys))),
+    ];
+    match outcome {
+        Outcome::Ok { .. } => {
+            let branches = parts.iter().filter_map(|part| {
+                if let Request::Txn(txn) = part { Some([&txn.success, &txn.failure]) } else { None }
+            });
+            let is_twice = branches.flatten().any(|branch| writes_twice(&Vec::from_iter(branch)));
+            let fault = faults.into_iter().chain([(DUPLICATE_KEY, is_twice)]).find(|(_, is_true)| *is_true);
+            fault.map_or(Ok(()), |(text, _)| Err(format!("succeeds, but must fail with \"{text}\"")))
+        }
+        Outcome::Refused(Refused::Other(text)) => {
+            // In nested txns, etcd rejects only some of the overlaps.
+            let is_false =
+                faults.contains(&(text, false)) || (text == DUPLICATE_KEY && !writes_twice(&parts));
+            ensure!(!is_false, "fails with \"{text}\", but its request does not have this fault");
+            let is_known = [EMPTY_RANGE, "connection refused"].contains(&text.as_str())
+                || text.starts_with("etcdserver: too many watches")
+                || text.starts_with("rpc error");
+            ensure!(
+                is_known || !matches!(request, Request::Watch(_)),
+                "is a valid watch, but fails with \"{text}\""
+            );
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The request, and all operations of all its branches.
+fn flatten<'a>(request: &'a Request, parts: &mut Vec<&'a Request>) {
+    parts.push(request);
+    if let Request::Txn(txn) = request {
+        txn.success.iter().chain(&txn.failure).for_each(|part| flatten(part, parts));
+    }
+}
+
+/// Whether one of these operations puts a key that another one writes, too.
+fn writes_twice(parts: &[&Request]) -> bool {
+    let writes = |part: &Request, key: &[u8]| match part {
+        Request::Put(put) => put.key == key,
+        // As in etcd, a deletion without an upper bound counts as empty here.
+        Request::DeleteRange(delete) => delete.keys.end != Some(Vec::new()) && delete.keys.contains(key),
+        _ => false,
+    };
+    parts.iter().any(|part| matches!(part, Request::Put(Put { key, .. }) if parts.iter().filter(|other| writes(other, key)).count() > 1))
+}
