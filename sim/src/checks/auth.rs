@@ -17,7 +17,6 @@ use crate::setting::outline::Outline;
 use quorate_checker::history::OpId;
 use quorate_core::command::{ApplyError, Command, Range, decode_with_header};
 use quorate_core::kv::auth::Caller;
-use quorate_core::machine::ApplyObserver;
 use quorate_core::types::{KeyRange, LogIndex};
 use responses::{History, Responses};
 use rules::{Rules, Verdict};
@@ -50,8 +49,8 @@ impl Check for AuthChecks {
 
     fn on_client(&mut self, cluster: &ClusterView, event: &ClientEvent) {
         match *event {
-            ClientEvent::Rpc { member, op, ref step } if cluster.outline.authenticates => {
-                self.responses.on_step(cluster, &self.rules, member, op, step)
+            ClientEvent::Call { member, op, ref event } if cluster.outline.authenticates => {
+                self.responses.on_call(cluster, &self.rules, member, op, event)
             }
             ClientEvent::Served { member, op, caller } => self.check_caller(cluster, member, op, caller),
             ClientEvent::Watches { op, caller } => drop(self.responses.callers.insert(op, vec![Some(caller)])),

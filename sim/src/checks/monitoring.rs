@@ -3,9 +3,9 @@
 use crate::checks::check::{Check, ClusterView};
 use crate::checks::ensure::ensure;
 use crate::checks::operators::{listed_in, words};
-use crate::clients::event::ClientEvent;
+use crate::clients::event::{CallEvent, ClientEvent};
 use crate::clients::operators::listed;
-use crate::clients::rpc::{RpcStep, decode};
+use crate::clients::rpc::decode;
 use crate::engine::checker::Checker;
 use crate::engine::text::Text;
 use bytes::Bytes;
@@ -32,20 +32,20 @@ struct Call {
 
 impl Check for MonitoringChecks {
     fn on_client(&mut self, cluster: &ClusterView, event: &ClientEvent) {
-        let &ClientEvent::Rpc { member, op, ref step } = event else { return };
+        let &ClientEvent::Call { member, op, ref event } = event else { return };
         let host = &cluster.members[member];
         let Some(process) = host.process.as_ref().filter(|_| !host.left_behind && !host.diverged) else { return };
         let applied = process.view.applied().index;
-        match step {
-            RpcStep::Opened { path, .. } => {
+        match event {
+            CallEvent::Began { path, .. } => {
                 if let Some(method) = ["/MemberList", "/Status", "/HashKV"].into_iter().find(|of| path.ends_with(of)) {
                     let committed = cluster.logs.committed();
                     self.calls.insert(op, Call { method, request: Bytes::new(), applied, committed });
                 }
             }
-            RpcStep::Sent(request) => drop(self.calls.entry(op).and_modify(|call| call.request = request.clone())),
-            RpcStep::Failed { .. } => drop(self.calls.remove(&op)),
-            RpcStep::Received(response) => {
+            CallEvent::Sent(request) => drop(self.calls.entry(op).and_modify(|call| call.request = request.clone())),
+            CallEvent::Failed { .. } => drop(self.calls.remove(&op)),
+            CallEvent::Received(response) => {
                 let Some(call) = self.calls.remove(&op) else { return };
                 let result = match call.method {
                     "/MemberList" => check_members(cluster, member, &call, applied, decode(response.clone())),
@@ -57,6 +57,7 @@ impl Check for MonitoringChecks {
                     cluster.verdict.report(Checker::Maintenance, text.with(op));
                 }
             }
+            _ => {}
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The effects of a worker's tasks. A task cannot borrow the world, so they are executed after each poll.
 
+use crate::clients::event::CallEvent;
 use crate::clients::locks::{Claim, LockReply};
 use crate::clients::operators::OrderOutcome;
-use crate::clients::rpc::RpcStep;
 use crate::clients::v2;
 use crate::engine::clock::Nanos;
 use crate::engine::randomness::{Purpose, Rng};
@@ -11,8 +11,10 @@ use quorate_checker::history::Outcome;
 use quorate_core::command::{Command, RequestError};
 use quorate_core::member::{Body, MemberReply};
 use quorate_core::types::{Revision, WallMs};
-use quorate_web::backend::{Context, watch_stream::HubRequest};
-use quorate_web::{Runtime, proto::etcdserverpb::WatchResponse};
+use quorate_web::Runtime;
+use quorate_web::backend::Context;
+use quorate_web::backend::watch_stream::HubRequest;
+use quorate_web::proto::etcdserverpb::WatchResponse;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::{mpsc, oneshot};
@@ -30,9 +32,7 @@ pub(crate) enum Effect {
     /// A handler has opened a watch stream, with this queue to the hub.
     OpenStream(mpsc::Receiver<HubRequest>),
     Hub(HubRequest),
-    /// The status "server stopped" has interrupted the key-values of a response.
-    SliceFailed,
-    Rpc(RpcStep),
+    Call(CallEvent),
     Reply(Outcome),
     OrderEnded(OrderOutcome),
     V2Reply(Box<v2::Outcome>),

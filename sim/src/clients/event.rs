@@ -2,11 +2,13 @@
 
 use crate::clients::locks::Claim;
 use crate::clients::operators::OrderOutcome;
-use crate::clients::rpc::RpcStep;
 use crate::engine::clock::Nanos;
 use bytes::Bytes;
 use quorate_checker::history::{OpId, Outcome, Request};
+use quorate_core::command::RequestError;
 use quorate_core::kv::auth::Caller;
+use quorate_web::proto::etcdserverpb::ResponseHeader;
+use tonic::Code;
 
 #[derive(Debug)]
 pub(crate) enum ClientEvent {
@@ -29,13 +31,12 @@ pub(crate) enum ClientEvent {
         op: OpId,
         outcome: OrderOutcome,
     },
-    Lock(Claim),
-    /// A step of an RPC of an operator, or of any RPC in a run with authentication.
-    Rpc {
+    Call {
         member: usize,
         op: OpId,
-        step: RpcStep,
+        event: CallEvent,
     },
+    Lock(Claim),
     /// A handler asks its member for something, in the name of this caller.
     Served {
         member: usize,
@@ -53,4 +54,31 @@ pub(crate) enum ClientEvent {
         op: OpId,
         keys: Vec<Bytes>,
     },
+}
+
+/// A step of a gRPC call at its member.
+#[derive(Debug)]
+pub enum CallEvent {
+    Began {
+        path: String,
+        token: Option<String>,
+        timeout: Option<Nanos>,
+        require_leader: bool,
+    },
+    /// The member has read this request.
+    Sent(Bytes),
+    /// The client has read this response.
+    Received(Bytes),
+    /// The member has rejected a request of the call's handler. The client does not see this.
+    Rejected(RequestError),
+    /// The client requires a leader, and has waited this long for the next frame.
+    Waiting(Nanos),
+    Header(Option<ResponseHeader>),
+    /// The client gets an error.
+    Failed {
+        code: Code,
+        text: String,
+    },
+    /// The client has found by itself that a response is wrong. The text is the rest of a sentence about the call.
+    Wrong(String),
 }

@@ -1,42 +1,43 @@
 //! The client's side of gRPC. It passes headers and bodies to the routes of `web`, without HTTP/2.
 
-use crate::clients::effect::{Effect, emit};
+use crate::clients::effect::{Effect, emit, sleep};
+use crate::clients::event::CallEvent;
 use crate::clients::logins::{AUTHENTICATE, Credentials, NOT_ENABLED};
 use crate::engine::clock::{MILLISECOND, Nanos};
+use crate::engine::randomness::Rng;
 use bytes::{Buf as _, Bytes, BytesMut};
+use futures::future::{Either, select};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
+use quorate_web::proto::etcdserverpb::CompactionResponse;
 use quorate_web::{Connection, ResponseBody, Routes};
-use tonic::{Code, Status, body::Body};
+use std::convert::Infallible;
+use std::pin::pin;
+use tonic::body::Body;
+use tonic::{Code, Status};
 
 /// A flag and a length precede each message.
 const PREFIX_BYTES: usize = 5;
-
+/// The maximum number of messages in one frame.
+const JOINED_MAX: usize = 4;
 /// Root sends a request at most this often, with a login before each repetition.
 const ATTEMPTS_MAX: u32 = 4;
 /// After this time, an impatient client sends its request without a new token.
 const LOGIN_TIMEOUT: Nanos = 300 * MILLISECOND;
 
-/// A step of an RPC, as its client sees it.
-#[derive(Debug)]
-pub enum RpcStep {
-    Opened { path: String, token: Option<String> },
-    /// The member has read this request.
-    Sent(Bytes),
-    Received(Bytes),
-    Failed { code: Code, text: String },
-}
-
 #[derive(Clone, Debug)]
 pub struct Channel {
     pub routes: Routes,
     pub connection: Connection,
-    /// Only a channel with credentials emits the steps of its RPCs.
     pub credentials: Option<Credentials>,
     pub timeout: Option<Nanos>,
     pub require_leader: bool,
+    /// Decides where the body of the request is cut into frames.
+    pub rng: Rng,
+    /// How often a call that requires a leader tells the checks that it still waits.
+    pub patience: Nanos,
 }
 
 impl Channel {
@@ -46,8 +47,12 @@ impl Channel {
     }
 
     pub async fn send(self, path: &str, request: Vec<u8>) -> Result<Responses, Status> {
+        self.send_all(path, vec![request]).await
+    }
+
+    pub async fn send_all(self, path: &str, requests: Vec<Vec<u8>>) -> Result<Responses, Status> {
         let Some(credentials) = &self.credentials else {
-            return self.open(path, stream::iter([request]).boxed()).await;
+            return self.open(path, stream::iter(requests).boxed()).await;
         };
         let mut attempt = 1;
         loop {
@@ -55,7 +60,7 @@ impl Channel {
                 Err(status) if credentials.is_patient => return Err(status),
                 login => login.is_ok(),
             };
-            match self.exchange(path, self.token(), stream::iter([request.clone()]).boxed()).await {
+            match self.exchange(path, self.token(), stream::iter(requests.clone()).boxed()).await {
                 Err(status) if credentials.on_error(status.message()) && has_logged_in && attempt < ATTEMPTS_MAX => {
                     attempt += 1
                 }
@@ -87,10 +92,9 @@ impl Channel {
         token: Option<String>,
         requests: BoxStream<'static, Vec<u8>>,
     ) -> Result<Responses, Status> {
-        let emits = self.credentials.is_some();
-        if emits {
-            emit(Effect::Rpc(RpcStep::Opened { path: path.into(), token: token.clone() }));
-        }
+        let Self { timeout, require_leader, patience, .. } = *self;
+        let mut rng = self.rng.clone();
+        emit(Effect::Call(CallEvent::Began { path: path.into(), token: token.clone(), timeout, require_leader }));
         let mut request = http::Request::post(path).header("content-type", "application/grpc");
         let timeout = self.timeout.map(|timeout| ("grpc-timeout", format!("{}u", timeout.div_ceil(1_000))));
         let leader = self.require_leader.then(|| ("hasleader", "true".to_owned()));
@@ -98,21 +102,37 @@ impl Channel {
         {
             request = request.header(name, value);
         }
-        let frames = requests.map(move |message| {
-            if emits {
-                emit(Effect::Rpc(RpcStep::Sent(message.clone().into())));
+        let requests = requests.inspect(|message| emit(Effect::Call(CallEvent::Sent(message.clone().into()))));
+        // As in HTTP/2, a frame may have several messages, or a part of one.
+        let frames = requests.ready_chunks(JOINED_MAX).flat_map(move |messages| {
+            let prefix = |message: &[u8]| (message.len() as u64).to_be_bytes()[8 - PREFIX_BYTES..].to_vec();
+            let mut bytes: Bytes = messages
+                .into_iter()
+                .flat_map(|message| [prefix(&message), message])
+                .collect::<Vec<_>>()
+                .concat()
+                .into();
+            let mut frames = Vec::new();
+            while !bytes.is_empty() {
+                let length = if rng.permille(600) {
+                    bytes.len()
+                } else {
+                    rng.long_tail(1, bytes.len() as u64) as usize
+                };
+                frames.push(Ok::<_, Status>(Frame::data(bytes.split_to(length))));
             }
-            let prefix = (message.len() as u64).to_be_bytes();
-            Ok::<_, Status>(Frame::data(Bytes::from([&prefix[8 - PREFIX_BYTES..], &message[..]].concat())))
+            stream::iter(frames)
         });
         let request = request.body(Body::new(StreamBody::new(frames))).expect("the headers are valid");
         let response = self.routes.clone().serve(request, Some(self.connection.clone())).await;
-        let status = Status::from_header_map(response.headers());
-        let credentials = self.credentials.clone();
-        let responses = Responses { body: response.into_body(), unread: BytesMut::new(), credentials };
-        match status {
-            Some(status) => Err(responses.fail(status)),
-            None => Ok(responses),
+        match Status::from_header_map(response.headers()) {
+            Some(status) => Err(failed(status)),
+            None => Ok(Responses {
+                body: response.into_body(),
+                unread: BytesMut::new(),
+                credentials: self.credentials.clone(),
+                patience: require_leader.then_some(patience),
+            }),
         }
     }
 }
@@ -122,6 +142,7 @@ pub struct Responses {
     body: ResponseBody,
     unread: BytesMut,
     credentials: Option<Credentials>,
+    patience: Option<Nanos>,
 }
 
 impl Responses {
@@ -134,22 +155,19 @@ impl Responses {
         Ok(messages.pop().expect("a successful call has a response"))
     }
 
-    fn fail(&self, status: Status) -> Status {
-        if let Some(credentials) = &self.credentials {
-            credentials.on_error(status.message());
-            emit(Effect::Rpc(RpcStep::Failed { code: status.code(), text: status.message().into() }));
-        }
-        status
-    }
-
     /// Reads a frame, and returns the messages that it completes. `None`: the call has succeeded.
     pub async fn read(&mut self) -> Result<Option<Vec<Bytes>>, Status> {
-        let frame = BodyExt::frame(&mut self.body).await.expect("trailers end a response");
-        let frame = frame.map_err(|status| self.fail(status))?;
+        let frame = match select(BodyExt::frame(&mut self.body), pin!(keep_waiting(self.patience))).await {
+            Either::Left((frame, _)) => frame.expect("trailers end a response").map_err(failed)?,
+            Either::Right((never, _)) => match never {},
+        };
         if let Some(status) = frame.trailers_ref().and_then(Status::from_header_map) {
             let is_ok = status.code() == Code::Ok;
+            if let Some(credentials) = &self.credentials {
+                credentials.on_error(status.message());
+            }
             assert!(!is_ok || self.unread.is_empty(), "a response differs from its announced size");
-            return if is_ok { Ok(None) } else { Err(self.fail(status)) };
+            return if is_ok { Ok(None) } else { Err(failed(status)) };
         }
         self.unread.extend_from_slice(frame.data_ref().expect("trailers have a status"));
         let mut messages = Vec::new();
@@ -159,13 +177,37 @@ impl Responses {
             self.unread.advance(PREFIX_BYTES);
             messages.push(self.unread.split_to(length).freeze());
         }
-        if self.credentials.is_some() {
-            messages.iter().for_each(|message| emit(Effect::Rpc(RpcStep::Received(message.clone()))));
-        }
+        messages.iter().for_each(|message| emit(Effect::Call(CallEvent::Received(message.clone()))));
         Ok(Some(messages))
     }
 }
 
 pub fn decode<M: Message + Default>(message: Bytes) -> M {
     M::decode(message).expect("a member sends valid protobuf")
+}
+
+fn failed(status: Status) -> Status {
+    emit(Effect::Call(CallEvent::Failed { code: status.code(), text: status.message().into() }));
+    status
+}
+
+async fn keep_waiting(patience: Option<Nanos>) -> Infallible {
+    let Some(patience) = patience else { return std::future::pending().await };
+    for pauses in 1.. {
+        sleep(patience).await;
+        emit(Effect::Call(CallEvent::Waiting(pauses * patience)));
+    }
+    unreachable!("a run ends earlier")
+}
+
+/// The header of a response, whose first field it is.
+pub fn check_header(message: &Bytes) {
+    emit(Effect::Call(CallEvent::Header(decode::<CompactionResponse>(message.clone()).header)));
+}
+
+/// Unless the condition holds, reports the rest of a sentence about the call.
+pub fn require(holds: bool, text: impl FnOnce() -> String) {
+    if !holds {
+        emit(Effect::Call(CallEvent::Wrong(text())));
+    }
 }

@@ -5,8 +5,9 @@ use crate::checks::auth::needs::{self, Need, Query};
 use crate::checks::auth::rules::{self, Answer, Rules};
 use crate::checks::auth::tokens::Tokens;
 use crate::checks::check::ClusterView;
+use crate::clients::event::CallEvent;
 use crate::clients::logins::NOT_ENABLED;
-use crate::clients::rpc::{RpcStep, decode};
+use crate::clients::rpc::decode;
 use crate::engine::checker::Checker;
 use crate::engine::text::about;
 use bytes::Bytes;
@@ -64,21 +65,21 @@ fn applied(cluster: &ClusterView, member: usize) -> Option<LogIndex> {
 }
 
 impl Responses {
-    pub fn on_step(&mut self, cluster: &ClusterView, history: &History, member: usize, op: OpId, step: &RpcStep) {
+    pub fn on_call(&mut self, cluster: &ClusterView, history: &History, member: usize, op: OpId, event: &CallEvent) {
         let mut present = |token: Option<&str>| {
             let view = &cluster.members[member].process.as_ref()?.view;
             let caller = self.tokens.present(cluster, member, rules_at(history, view.applied().index), token);
             applied(cluster, member).and(caller)
         };
-        match step {
-            RpcStep::Opened { path, token } => {
+        match event {
+            CallEvent::Began { path, token, .. } => {
                 let caller = present(token.as_deref());
                 self.callers.entry(op).or_default().push(caller);
                 caller.inspect(|caller| cluster.trace.record(|recording| recording.add_caller(member, op, *caller)));
                 let (path, token) = (path.clone(), token.clone());
                 self.calls.insert(op, Call { path, token, caller, waiting: VecDeque::new(), answered: BTreeMap::new() });
             }
-            RpcStep::Sent(message) => {
+            CallEvent::Sent(message) => {
                 let (Some(call), Some(process)) = (self.calls.get_mut(&op), &cluster.members[member].process) else {
                     return;
                 };
@@ -90,12 +91,13 @@ impl Responses {
                 let since = if is_linearizable { cluster.logs.committed() } else { process.view.applied().index };
                 call.waiting.push_back(Request { need, caller, since });
             }
-            RpcStep::Received(message) => self.on_message(cluster, history, member, op, message),
-            RpcStep::Failed { code, text } => {
+            CallEvent::Received(message) => self.on_message(cluster, history, member, op, message),
+            CallEvent::Failed { code, text } => {
                 let Some(mut call) = self.calls.remove(&op) else { return };
                 let Some(request) = call.waiting.pop_front().or_else(|| call.answered.remove(&0)) else { return };
                 self.check(cluster, history, (member, op), &request, Err((&code_name(*code), text)));
             }
+            _ => {}
         }
     }
 
