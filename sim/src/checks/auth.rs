@@ -53,7 +53,9 @@ impl Check for AuthChecks {
                 self.responses.on_call(cluster, &self.rules, member, op, event)
             }
             ClientEvent::Served { member, op, caller } => self.check_caller(cluster, member, op, caller),
-            ClientEvent::Watches { op, caller } => drop(self.responses.callers.insert(op, vec![Some(caller)])),
+            ClientEvent::Watches { op, caller } => {
+                drop(self.responses.callers.insert(op, vec![Some(caller)]))
+            }
             ClientEvent::Shown { member, op, ref keys } => self.check_keys(cluster, member, op, keys),
             _ => {}
         }
@@ -86,7 +88,10 @@ impl AuthChecks {
     /// A handler finds the caller that the token stands for, or none while authentication is disabled.
     fn check_caller(&self, cluster: &ClusterView, member: usize, op: OpId, caller: Caller) {
         if caller != Caller::Anonymous && !self.any_caller(op, |expected| expected == caller) {
-            let text = about!([member, op], "{member} serves operation {op} for a caller that its token does not stand for");
+            let text = about!(
+                [member, op],
+                "{member} serves operation {op} for a caller that its token does not stand for"
+            );
             cluster.verdict.report(Checker::Auth, text);
         }
     }
@@ -157,7 +162,11 @@ impl AuthChecks {
         }
         let applied = cluster.members.process(member).view.applied().index;
         let rules = self.rules_at(applied);
-        if let Some(key) = keys.iter().map(AsRef::as_ref).find(|key| !self.any_caller(op, |caller| rules.allows(caller, key, false))) {
+        if let Some(key) = keys
+            .iter()
+            .map(AsRef::as_ref)
+            .find(|key| !self.any_caller(op, |caller| rules.allows(caller, key, false)))
+        {
             let key = String::from_utf8_lossy(key).into_owned();
             let text = about!(
                 [member, op],

@@ -34,16 +34,22 @@ impl Check for MonitoringChecks {
     fn on_client(&mut self, cluster: &ClusterView, event: &ClientEvent) {
         let &ClientEvent::Call { member, op, ref event } = event else { return };
         let host = &cluster.members[member];
-        let Some(process) = host.process.as_ref().filter(|_| !host.left_behind && !host.diverged) else { return };
+        let Some(process) = host.process.as_ref().filter(|_| !host.left_behind && !host.diverged) else {
+            return;
+        };
         let applied = process.view.applied().index;
         match event {
             CallEvent::Began { path, .. } => {
-                if let Some(method) = ["/MemberList", "/Status", "/HashKV"].into_iter().find(|of| path.ends_with(of)) {
+                if let Some(method) =
+                    ["/MemberList", "/Status", "/HashKV"].into_iter().find(|of| path.ends_with(of))
+                {
                     let committed = cluster.logs.committed();
                     self.calls.insert(op, Call { method, request: Bytes::new(), applied, committed });
                 }
             }
-            CallEvent::Sent(request) => drop(self.calls.entry(op).and_modify(|call| call.request = request.clone())),
+            CallEvent::Sent(request) => {
+                drop(self.calls.entry(op).and_modify(|call| call.request = request.clone()))
+            }
             CallEvent::Failed { .. } => drop(self.calls.remove(&op)),
             CallEvent::Received(response) => {
                 let Some(call) = self.calls.remove(&op) else { return };
@@ -66,7 +72,11 @@ impl MonitoringChecks {
     fn check_hash(&mut self, member: usize, call: &Call, response: &pb::HashKvResponse) -> Result<(), Text> {
         let pb::HashKvResponse { hash, compact_revision, hash_revision: revision, .. } = *response;
         let asked = decode::<pb::HashKvRequest>(call.request.clone()).revision;
-        ensure!([0, revision].contains(&asked), [member], "{member} hashes revision {revision} instead of {asked}");
+        ensure!(
+            [0, revision].contains(&asked),
+            [member],
+            "{member} hashes revision {revision} instead of {asked}"
+        );
         let (first, other) = *self.hashes.entry((compact_revision, revision)).or_insert((hash, member));
         ensure!(
             hash == first,
@@ -89,8 +99,11 @@ fn check_members(
     let since = if is_linearizable { call.committed } else { call.applied };
     let members = listed(response.members);
     let mut is_known = false;
-    for (index, (_, configuration)) in cluster.logs.configurations().filter(|(index, _)| *index <= since.max(until)) {
-        let is_equal = [configuration, &configuration.without_outgoing()].iter().any(|of| listed_in(of) == members);
+    for (index, (_, configuration)) in
+        cluster.logs.configurations().filter(|(index, _)| *index <= since.max(until))
+    {
+        let is_equal =
+            [configuration, &configuration.without_outgoing()].iter().any(|of| listed_in(of) == members);
         is_known = is_equal || (is_known && index > since);
     }
     ensure!(
@@ -102,7 +115,12 @@ fn check_members(
     Ok(())
 }
 
-fn check_status(cluster: &ClusterView, member: usize, applied: LogIndex, status: &pb::StatusResponse) -> Result<(), Text> {
+fn check_status(
+    cluster: &ClusterView,
+    member: usize,
+    applied: LogIndex,
+    status: &pb::StatusResponse,
+) -> Result<(), Text> {
     let raft = cluster.members.process(member).log.status();
     let header = status.header.unwrap_or_default();
     let revision = cluster.members.process(member).view.revision().0;
@@ -115,7 +133,11 @@ fn check_status(cluster: &ClusterView, member: usize, applied: LogIndex, status:
         ("applied index", status.raft_applied_index, applied.0),
         ("learner flag", status.is_learner.into(), raft.is_learner.into()),
     ] {
-        ensure!(shown == expected, [member], "the status of {member} has the {field} {shown} instead of {expected}");
+        ensure!(
+            shown == expected,
+            [member],
+            "the status of {member} has the {field} {shown} instead of {expected}"
+        );
     }
     Ok(())
 }

@@ -67,7 +67,13 @@ impl OperatorChecks {
                 })?,
             };
             let expected = listed_in(&configuration.without_outgoing());
-            ensure!(*listed == expected, [op], "change {op} returned {}, but the log has {}", words(listed), words(&expected));
+            ensure!(
+                *listed == expected,
+                [op],
+                "change {op} returned {}, but the log has {}",
+                words(listed),
+                words(&expected)
+            );
         }
         let missing = self.outcomes.iter().find(|(op, outcome)| {
             outcome.as_ref().is_ok_and(|listed| !listed.is_empty()) && !logged.contains(op)

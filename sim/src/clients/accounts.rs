@@ -3,8 +3,8 @@
 use crate::clients::frontend::Frontend;
 use crate::clients::logins::{Credentials, Identity, ROOT_PASSWORD, TokenSettings, Tokens};
 use crate::clients::operators::Order;
-use crate::clients::sessions::Sessions;
 use crate::clients::requests::{KEYS, LONG_LEASES};
+use crate::clients::sessions::Sessions;
 use crate::clients::timer::ClientTimer;
 use crate::clients::v2_users;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
@@ -75,14 +75,19 @@ impl Accounts {
         let logins_permille = if TokenSettings::of(world.outline.seed).are_json { 600 } else { 250 };
         match rng.below(20) {
             0 => Identity::Fixed(None),
-            1 => Identity::Fixed(Some(issued.last().map_or_else(|| "forged".into(), |token| forge(token, rng)))),
+            1 => Identity::Fixed(Some(
+                issued.last().map_or_else(|| "forged".into(), |token| forge(token, rng)),
+            )),
             2..=5 if !issued.is_empty() => {
                 let age = rng.long_tail(1, 32) as usize;
                 Identity::Fixed(Some(issued[issued.len().saturating_sub(age)].clone()))
             }
             _ if rng.permille(logins_permille) => {
                 let known = self.passwords.get(name).filter(|_| rng.permille(850));
-                Identity::User { name, password: Some(known.copied().unwrap_or_else(|| *rng.pick(&PASSWORDS))) }
+                Identity::User {
+                    name,
+                    password: Some(known.copied().unwrap_or_else(|| *rng.pick(&PASSWORDS))),
+                }
             }
             _ => Identity::User { name, password: None },
         }
@@ -101,9 +106,14 @@ impl Accounts {
             AuthChange::AddUser { name, password_hash } => {
                 let options = Some(authpb::UserAddOptions { no_password: password_hash.is_none() });
                 let password = password_hash.map(|_| password_for(&name)).unwrap_or_default();
-                Order::rpc("Auth/UserAdd", &pb::AuthUserAddRequest { name, password, options, ..Default::default() })
+                Order::rpc(
+                    "Auth/UserAdd",
+                    &pb::AuthUserAddRequest { name, password, options, ..Default::default() },
+                )
             }
-            AuthChange::DeleteUser { name } => Order::rpc("Auth/UserDelete", &pb::AuthUserDeleteRequest { name }),
+            AuthChange::DeleteUser { name } => {
+                Order::rpc("Auth/UserDelete", &pb::AuthUserDeleteRequest { name })
+            }
             AuthChange::ChangePassword { name, .. } => {
                 let password = password_for(&name);
                 let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
@@ -116,18 +126,25 @@ impl Accounts {
                 Order::rpc("Auth/UserRevokeRole", &pb::AuthUserRevokeRoleRequest { name: user, role })
             }
             AuthChange::AddRole { name } => Order::rpc("Auth/RoleAdd", &pb::AuthRoleAddRequest { name }),
-            AuthChange::DeleteRole { name } => Order::rpc("Auth/RoleDelete", &pb::AuthRoleDeleteRequest { role: name }),
+            AuthChange::DeleteRole { name } => {
+                Order::rpc("Auth/RoleDelete", &pb::AuthRoleDeleteRequest { role: name })
+            }
             AuthChange::GrantPermission { role, permission: Permission { kind, range } } => {
                 let kind = match kind {
                     PermissionKind::Read => Type::Read,
                     PermissionKind::Write => Type::Write,
                     PermissionKind::ReadWrite => Type::Readwrite,
                 };
-                let perm = Some(authpb::Permission { perm_type: kind.into(), key: range.key, range_end: range.end });
-                Order::rpc("Auth/RoleGrantPermission", &pb::AuthRoleGrantPermissionRequest { name: role, perm })
+                let perm =
+                    Some(authpb::Permission { perm_type: kind.into(), key: range.key, range_end: range.end });
+                Order::rpc(
+                    "Auth/RoleGrantPermission",
+                    &pb::AuthRoleGrantPermissionRequest { name: role, perm },
+                )
             }
             AuthChange::RevokePermission { role, range } => {
-                let request = pb::AuthRoleRevokePermissionRequest { role, key: range.key, range_end: range.end };
+                let request =
+                    pb::AuthRoleRevokePermissionRequest { role, key: range.key, range_end: range.end };
                 Order::rpc("Auth/RoleRevokePermission", &request)
             }
         }
@@ -173,7 +190,8 @@ impl Frontend<'_> {
         self.send_order(member, order, Identity::Root);
         let accounts = &mut *self.accounts;
         if let Some(member) = self.world.members.pick_alive(&mut accounts.rng) {
-            let identity = if accounts.rng.permille(400) { Identity::Root } else { accounts.draw_user(self.world) };
+            let identity =
+                if accounts.rng.permille(400) { Identity::Root } else { accounts.draw_user(self.world) };
             let order = accounts.draw_harmless_order();
             self.send_order(member, order, identity);
         }
@@ -181,7 +199,8 @@ impl Frontend<'_> {
 
     /// Draws the credentials of a request.
     pub(super) fn credentials(&mut self, op: OpId, request: Option<&Request>) -> Option<Credentials> {
-        let identity = self.world.outline.authenticates.then(|| self.accounts.draw_identity(self.world, request))?;
+        let identity =
+            self.world.outline.authenticates.then(|| self.accounts.draw_identity(self.world, request))?;
         Some(Credentials { is_patient: Sessions::is_probe(op), ..self.credentials_of(identity) })
     }
 

@@ -1,9 +1,9 @@
 //! A simulated member as the backend of the handlers of `web`.
 
 use crate::clients::effect::{Effect, QueueEvent, ReplySender, emit, wait_for};
+use crate::clients::event::CallEvent;
 use crate::member::members::{index_of, peer_urls};
 use quorate_core::command::{Command, Member, OpReply, Proposable as _, Reply, RequestError};
-use crate::clients::event::CallEvent;
 use quorate_core::consensus::RaftStatus;
 use quorate_core::kv::lease::{LeaseCall, LeaseTime};
 use quorate_core::machine::View;

@@ -40,11 +40,10 @@ pub async fn call(channel: Channel, backend: SimBackend, request: Request, optio
         .map(|id| pb::LeaseKeepAliveRequest { id }.encode_to_vec())
         .chain([message])
         .collect();
-    let mut responses =
-        match channel.send_all(&format!("/etcdserverpb.{method}"), requests).await {
-            Ok(responses) => responses,
-            Err(status) => return refusal(status.message()).map_or(Outcome::Unknown, Outcome::Refused),
-        };
+    let mut responses = match channel.send_all(&format!("/etcdserverpb.{method}"), requests).await {
+        Ok(responses) => responses,
+        Err(status) => return refusal(status.message()).map_or(Outcome::Unknown, Outcome::Refused),
+    };
     let mut messages: Vec<Bytes> = Vec::new();
     for frames in 0_usize.. {
         match responses.read().await {

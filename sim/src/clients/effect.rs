@@ -70,7 +70,8 @@ pub fn enter(at: Nanos, wall: WallMs) {
     DRAWS.set(0);
     let wall_time = || UNIX_EPOCH + Duration::from_millis(WALL.get().0);
     let spawn = |task: BoxFuture<'static, ()>| emit(Effect::Spawn(task));
-    Runtime { now, wall_time, fill_random, spawn, sleep: |time| sleep(time.as_nanos() as Nanos).boxed() }.replace_tokio();
+    Runtime { now, wall_time, fill_random, spawn, sleep: |time| sleep(time.as_nanos() as Nanos).boxed() }
+        .replace_tokio();
 }
 
 fn fill_random(bytes: &mut [u8]) {

@@ -342,10 +342,15 @@ impl Frontend<'_> {
         if self.world.phase >= Phase::Stopping {
             return;
         }
-        let Some(member) = self.world.members.pick_alive(&mut self.world.rng) else { return self.on_quota_exceeded() };
+        let Some(member) = self.world.members.pick_alive(&mut self.world.rng) else {
+            return self.on_quota_exceeded();
+        };
         self.send_order(member, Order::Disarm, Identity::Root);
         let members = &self.world.members;
-        if members.alive().any(|member| !members[member].left_behind && !members.process(member).view.alarms().is_empty()) {
+        if members
+            .alive()
+            .any(|member| !members[member].left_behind && !members.process(member).view.alarms().is_empty())
+        {
             // The request may be lost, so check again later.
             self.on_quota_exceeded();
         }

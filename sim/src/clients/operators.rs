@@ -100,8 +100,10 @@ impl Frontend<'_> {
                 // No RPC replaces several members at once.
                 Order::Change(change @ MembershipChange::Replace { .. }) => {
                     let members = backend.reconfigure(change, Context::internal(None)).await;
-                    let members = members.map_err(|error| OrderError::of(&ApiError::from(error).reply().text));
-                    members.map(|all| all.into_iter().map(|of| (of.id, (of.peer_urls, of.is_learner))).collect())
+                    let members =
+                        members.map_err(|error| OrderError::of(&ApiError::from(error).reply().text));
+                    members
+                        .map(|all| all.into_iter().map(|of| (of.id, (of.peer_urls, of.is_learner))).collect())
                 }
                 Order::Change(change) => change_members(channel, change).await,
                 Order::Disarm => disarm(channel).await,
@@ -167,7 +169,7 @@ async fn change_members(channel: Channel, change: MembershipChange) -> OrderOutc
             let response = ask(channel, "Cluster/MemberPromote", request.encode_to_vec()).await?;
             decode::<pb::MemberPromoteResponse>(response).members
         }
-        MembershipChange::Replace { .. } => unreachable!("this change has no RPC"),
+        other => unreachable!("no RPC asks to {other}"),
     };
     Ok(listed(members))
 }

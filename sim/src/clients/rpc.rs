@@ -61,7 +61,9 @@ impl Channel {
                 login => login.is_ok(),
             };
             match self.exchange(path, self.token(), stream::iter(requests.clone()).boxed()).await {
-                Err(status) if credentials.on_error(status.message()) && has_logged_in && attempt < ATTEMPTS_MAX => {
+                Err(status)
+                    if credentials.on_error(status.message()) && has_logged_in && attempt < ATTEMPTS_MAX =>
+                {
                     attempt += 1
                 }
                 result => return result,
@@ -94,15 +96,20 @@ impl Channel {
     ) -> Result<Responses, Status> {
         let Self { timeout, require_leader, patience, .. } = *self;
         let mut rng = self.rng.clone();
-        emit(Effect::Call(CallEvent::Began { path: path.into(), token: token.clone(), timeout, require_leader }));
+        emit(Effect::Call(CallEvent::Began {
+            path: path.into(),
+            token: token.clone(),
+            timeout,
+            require_leader,
+        }));
         let mut request = http::Request::post(path).header("content-type", "application/grpc");
         let timeout = self.timeout.map(|timeout| ("grpc-timeout", format!("{}u", timeout.div_ceil(1_000))));
         let leader = self.require_leader.then(|| ("hasleader", "true".to_owned()));
-        for (name, value) in [timeout, leader, token.map(|token| ("token", token))].into_iter().flatten()
-        {
+        for (name, value) in [timeout, leader, token.map(|token| ("token", token))].into_iter().flatten() {
             request = request.header(name, value);
         }
-        let requests = requests.inspect(|message| emit(Effect::Call(CallEvent::Sent(message.clone().into()))));
+        let requests =
+            requests.inspect(|message| emit(Effect::Call(CallEvent::Sent(message.clone().into()))));
         // As in HTTP/2, a frame may have several messages, or a part of one.
         let frames = requests.ready_chunks(JOINED_MAX).flat_map(move |messages| {
             let prefix = |message: &[u8]| (message.len() as u64).to_be_bytes()[8 - PREFIX_BYTES..].to_vec();

@@ -5,7 +5,9 @@
 //! One operator task in the schedule consists of a few changes. Each change is requested until it is made, or
 //! until it certainly cannot be made.
 
-use crate::clients::operators::{MEMBER_EXISTS, MEMBER_NOT_FOUND, NOT_LEARNER, Order, OrderError, OrderOutcome};
+use crate::clients::operators::{
+    MEMBER_EXISTS, MEMBER_NOT_FOUND, NOT_LEARNER, Order, OrderError, OrderOutcome,
+};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::counters::FaultClass;
 use crate::engine::network::{MEMBERS_MAX, links};
@@ -294,7 +296,9 @@ impl Operator {
         let is_done = match outcome {
             Ok(_) => true,
             // An earlier attempt has made the change.
-            Err(OrderError::Rejected(text)) => [MEMBER_EXISTS, NOT_LEARNER, MEMBER_NOT_FOUND].contains(&text.as_str()),
+            Err(OrderError::Rejected(text)) => {
+                [MEMBER_EXISTS, NOT_LEARNER, MEMBER_NOT_FOUND].contains(&text.as_str())
+            }
             Err(OrderError::Unknown) => {
                 self.certain_from = scene.now + UNCERTAIN_PAUSE;
                 false

@@ -105,7 +105,8 @@ impl Maintenance {
     fn plan_oversized_put(&mut self, world: &mut World, voters: &[usize]) {
         let Some(quota_bytes) = world.parameters.member.quota_bytes else { return };
         let value = vec![0; quota_bytes as usize].into();
-        let order = Order::rpc("KV/Put", &pb::PutRequest { key: "large".into(), value, ..Default::default() });
+        let order =
+            Order::rpc("KV/Put", &pb::PutRequest { key: "large".into(), value, ..Default::default() });
         self.plan_request(world, voters, "put beyond the quota".into(), order, Err(NO_SPACE));
         self.expects_alarm = true;
     }
@@ -166,13 +167,7 @@ impl Maintenance {
         member
     }
 
-    fn plan_change(
-        &mut self,
-        world: &mut World,
-        at: &[usize],
-        change: MembershipChange,
-        expected: Expected,
-    ) {
+    fn plan_change(&mut self, world: &mut World, at: &[usize], change: MembershipChange, expected: Expected) {
         let text = change.to_string();
         self.plan_request(world, at, text, Order::Change(change), expected);
     }

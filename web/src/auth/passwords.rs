@@ -43,7 +43,8 @@ impl Passwords {
         let cost = self.limits.options.bcrypt_cost;
         self.run_queued(connection, move || {
             let hash = bcrypt::hash_with_salt(password, cost, random_bytes());
-            hash.map(|hash| hash.format_for_version(bcrypt::Version::TwoB)).map_err(|_| RequestError::outcome_unknown(false))
+            hash.map(|hash| hash.format_for_version(bcrypt::Version::TwoB))
+                .map_err(|_| RequestError::outcome_unknown(false))
         })
         .await?
     }

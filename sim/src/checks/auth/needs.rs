@@ -19,7 +19,10 @@ pub enum Need {
     Lease(Option<Vec<Bytes>>),
     /// Any user, with the permission to read the keys of some leases.
     LeaseKeys,
-    Login { name: String, password: String },
+    Login {
+        name: String,
+        password: String,
+    },
     /// The change has the password in place of its hash.
     Change(AuthChange),
     Query(Query),
@@ -50,10 +53,16 @@ pub fn of(path: &str, request: Bytes, keys_of: impl FnOnce(LeaseId) -> Vec<Bytes
         // Only root sends these, so their keys do not matter.
         ("Lock" | "Election", _) => Need::Keys(Txn::default()),
         (_, "LeaseRevoke") => Need::Lease(None),
-        (_, "LeaseKeepAlive") => Need::Lease(Some(keys_of(LeaseId(decode::<pb::LeaseKeepAliveRequest>(request).id)))),
-        (_, "LeaseTimeToLive") if decode::<pb::LeaseTimeToLiveRequest>(request.clone()).keys => Need::LeaseKeys,
+        (_, "LeaseKeepAlive") => {
+            Need::Lease(Some(keys_of(LeaseId(decode::<pb::LeaseKeepAliveRequest>(request).id))))
+        }
+        (_, "LeaseTimeToLive") if decode::<pb::LeaseTimeToLiveRequest>(request.clone()).keys => {
+            Need::LeaseKeys
+        }
         (_, "LeaseLeases") => Need::LeaseKeys,
-        (_, "Alarm") if decode::<pb::AlarmRequest>(request.clone()).action() == AlarmAction::Get => Need::User,
+        (_, "Alarm") if decode::<pb::AlarmRequest>(request.clone()).action() == AlarmAction::Get => {
+            Need::User
+        }
         ("Lease", _) | (_, "MemberList" | "Status") => Need::User,
         _ if path == AUTHENTICATE => {
             let pb::AuthenticateRequest { name, password } = decode(request);

@@ -65,7 +65,14 @@ fn applied(cluster: &ClusterView, member: usize) -> Option<LogIndex> {
 }
 
 impl Responses {
-    pub fn on_call(&mut self, cluster: &ClusterView, history: &History, member: usize, op: OpId, event: &CallEvent) {
+    pub fn on_call(
+        &mut self,
+        cluster: &ClusterView,
+        history: &History,
+        member: usize,
+        op: OpId,
+        event: &CallEvent,
+    ) {
         let mut present = |token: Option<&str>| {
             let view = &cluster.members[member].process.as_ref()?.view;
             let caller = self.tokens.present(cluster, member, rules_at(history, view.applied().index), token);
@@ -75,12 +82,18 @@ impl Responses {
             CallEvent::Began { path, token, .. } => {
                 let caller = present(token.as_deref());
                 self.callers.entry(op).or_default().push(caller);
-                caller.inspect(|caller| cluster.trace.record(|recording| recording.add_caller(member, op, *caller)));
+                caller.inspect(|caller| {
+                    cluster.trace.record(|recording| recording.add_caller(member, op, *caller))
+                });
                 let (path, token) = (path.clone(), token.clone());
-                self.calls.insert(op, Call { path, token, caller, waiting: VecDeque::new(), answered: BTreeMap::new() });
+                self.calls.insert(
+                    op,
+                    Call { path, token, caller, waiting: VecDeque::new(), answered: BTreeMap::new() },
+                );
             }
             CallEvent::Sent(message) => {
-                let (Some(call), Some(process)) = (self.calls.get_mut(&op), &cluster.members[member].process) else {
+                let (Some(call), Some(process)) = (self.calls.get_mut(&op), &cluster.members[member].process)
+                else {
                     return;
                 };
                 let keys_of = |lease| process.view.lease_keys(lease).collect();
@@ -88,27 +101,39 @@ impl Responses {
                 // Each watch of a stream is authenticated when it is created.
                 let caller = if call.is_watch() { present(call.token.as_deref()) } else { call.caller };
                 let is_linearizable = matches!(need, Need::Login { .. } | Need::Query(_));
-                let since = if is_linearizable { cluster.logs.committed() } else { process.view.applied().index };
+                let since =
+                    if is_linearizable { cluster.logs.committed() } else { process.view.applied().index };
                 call.waiting.push_back(Request { need, caller, since });
             }
             CallEvent::Received(message) => self.on_message(cluster, history, member, op, message),
             CallEvent::Failed { code, text } => {
                 let Some(mut call) = self.calls.remove(&op) else { return };
-                let Some(request) = call.waiting.pop_front().or_else(|| call.answered.remove(&0)) else { return };
+                let Some(request) = call.waiting.pop_front().or_else(|| call.answered.remove(&0)) else {
+                    return;
+                };
                 self.check(cluster, history, (member, op), &request, Err((&code_name(*code), text)));
             }
             _ => {}
         }
     }
 
-    fn on_message(&mut self, cluster: &ClusterView, history: &History, member: usize, op: OpId, message: &Bytes) {
+    fn on_message(
+        &mut self,
+        cluster: &ClusterView,
+        history: &History,
+        member: usize,
+        op: OpId,
+        message: &Bytes,
+    ) {
         let Some(call) = self.calls.get_mut(&op) else { return };
         let watch = call.is_watch().then(|| decode::<pb::WatchResponse>(message.clone()));
         let id = watch.as_ref().map_or(0, |watch| watch.watch_id);
         if let Some(watch) = watch.as_ref().filter(|watch| watch.canceled) {
             let request = if watch.created { call.waiting.pop_front() } else { call.answered.remove(&id) };
             let error = watch.cancel_reason.strip_prefix("rpc error: code = ");
-            if let (Some(request), Some(error)) = (request, error.and_then(|error| error.split_once(" desc = "))) {
+            if let (Some(request), Some(error)) =
+                (request, error.and_then(|error| error.split_once(" desc = ")))
+            {
                 self.check(cluster, history, (member, op), &request, Err(error));
             }
             return;
@@ -137,14 +162,21 @@ impl Responses {
     ) {
         let (Some(caller), Some(until)) = (*caller, applied(cluster, member)) else { return };
         let report = |wrong: String| {
-            cluster.verdict.report(Checker::Auth, about!([member, op], "{member} answers operation {op} {wrong}"));
+            cluster
+                .verdict
+                .report(Checker::Auth, about!([member, op], "{member} answers operation {op} {wrong}"));
         };
         let answer = match result {
             Ok(_) => Ok(()),
             Err((code, text)) => {
-                let Some(&(known, expected)) = rules::ERRORS.iter().find(|(known, _)| *known == text) else { return };
+                let Some(&(known, expected)) = rules::ERRORS.iter().find(|(known, _)| *known == text) else {
+                    return;
+                };
                 if code != code_name(expected) {
-                    return report(format!("with \"{text}\" and the code {code} instead of {}", code_name(expected)));
+                    return report(format!(
+                        "with \"{text}\" and the code {code} instead of {}",
+                        code_name(expected)
+                    ));
                 }
                 Err(known)
             }
@@ -195,7 +227,10 @@ impl Responses {
         let Some(made) = self.changes.get(&op).cloned() else { return false };
         match (asked, &made) {
             (Enable { .. }, Enable { token_key }) => !token_key.is_empty(),
-            (AddUser { name, password_hash: Some(password) }, AddUser { name: user, password_hash: Some(hash) })
+            (
+                AddUser { name, password_hash: Some(password) },
+                AddUser { name: user, password_hash: Some(hash) },
+            )
             | (
                 ChangePassword { name, password_hash: Some(password) },
                 ChangePassword { name: user, password_hash: Some(hash) },
@@ -225,7 +260,9 @@ fn shows(rules: &Rules, query: &Query, response: Bytes) -> bool {
         }
         Query::Users => decode::<pb::AuthUserListResponse>(response).users.iter().eq(rules.user_names()),
         Query::Roles => decode::<pb::AuthRoleListResponse>(response).roles.iter().eq(rules.role_names()),
-        Query::User(name) => decode::<pb::AuthUserGetResponse>(response).roles.iter().eq(rules.roles_of(name)),
+        Query::User(name) => {
+            decode::<pb::AuthUserGetResponse>(response).roles.iter().eq(rules.roles_of(name))
+        }
         Query::Role(name) => {
             let shown = decode::<pb::AuthRoleGetResponse>(response).perm;
             shown.into_iter().map(needs::permission).eq(rules.permissions_of(name))

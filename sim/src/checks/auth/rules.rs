@@ -284,7 +284,8 @@ impl Rules {
             AuthChange::AddUser { name, password_hash } => {
                 require(!name.is_empty(), NO_USER)?;
                 let password_hash = password_hash.clone();
-                let user = User { id: UserId(next), password_since: next, password_hash, roles: BTreeSet::new() };
+                let user =
+                    User { id: UserId(next), password_since: next, password_hash, roles: BTreeSet::new() };
                 require(self.users.insert(name.clone(), user).is_none(), USER_EXISTS)?;
             }
             AuthChange::DeleteUser { name } => {

@@ -32,7 +32,14 @@ fn wall_ms(cluster: &ClusterView, member: usize) -> u64 {
 
 impl Tokens {
     /// A member has just issued a token, in a state with these rules.
-    pub fn add(&mut self, cluster: &ClusterView, issuer: usize, rules: Option<&Rules>, name: &str, text: String) {
+    pub fn add(
+        &mut self,
+        cluster: &ClusterView,
+        issuer: usize,
+        rules: Option<&Rules>,
+        name: &str,
+        text: String,
+    ) {
         let token = rules.and_then(|rules| {
             let (user, issued_ms) = (rules.id_of(name)?, wall_ms(cluster, issuer));
             let Rules { revision, token_keys: key, .. } = *rules;
@@ -42,7 +49,13 @@ impl Tokens {
     }
 
     /// The caller that a token stands for now, at a member with these rules. `None` if that is unknown.
-    pub fn present(&mut self, cluster: &ClusterView, member: usize, rules: &Rules, text: Option<&str>) -> Option<Caller> {
+    pub fn present(
+        &mut self,
+        cluster: &ClusterView,
+        member: usize,
+        rules: &Rules,
+        text: Option<&str>,
+    ) -> Option<Caller> {
         let Some(text) = text.filter(|_| rules.is_enabled) else { return Some(Caller::Anonymous) };
         let Some(token) = self.issued.get_mut(text) else { return Some(Caller::InvalidToken) };
         let token = token.as_mut()?;
@@ -56,7 +69,8 @@ impl Tokens {
         }
         // A simple token does not get old when other users or roles change. Each use extends its life.
         let process = (member, cluster.members[member].incarnation);
-        let is_in_use = token.used.get(&process).is_some_and(|at| cluster.now - at <= lifetime.as_nanos() as Nanos);
+        let is_in_use =
+            token.used.get(&process).is_some_and(|at| cluster.now - at <= lifetime.as_nanos() as Nanos);
         let is_valid = token.key == rules.token_keys
             && [Caller::User(token.user), Caller::OldToken(token.user)].contains(&caller)
             && (is_in_use || wall_ms(cluster, token.issuer) <= end_ms);
