@@ -166,7 +166,7 @@ impl Slices {
         // Other long work must not wait longer for its turn.
         let is_large = self.was_slow && limits.has_idle_turns();
         let bytes_max = usual_bytes * if is_large { LARGE_SLICE_FACTOR } else { 1 };
-        let bytes = (room / SLICE_PART).clamp(SLICE_BYTES_MIN, bytes_max);
+        let bytes = (room / SLICE_PART).clamp(SLICE_BYTES_MIN.min(bytes_max), bytes_max);
         let whole_bytes = self.bytes;
         let bytes = bytes.min(limits.options.slice_bytes_max);
         let bytes = if self.encoder.is_whole { usize::MAX / 2 } else { bytes };
