@@ -60,7 +60,7 @@ impl Check for MonitoringChecks {
                     _ => self.check_hash(member, &call, &decode(response.clone())),
                 };
                 if let Err(text) = result {
-                    cluster.verdict.report(Checker::Maintenance, text.with(op));
+                    cluster.verdict.report(Checker::Responses, text.with(op));
                 }
             }
             _ => {}
@@ -99,12 +99,13 @@ fn check_members(
     let since = if is_linearizable { call.committed } else { call.applied };
     let members = listed(response.members);
     let mut is_known = false;
-    for (index, (_, configuration)) in
-        cluster.logs.configurations().filter(|(index, _)| *index <= since.max(until))
-    {
-        let is_equal =
+    let newest_first = cluster.logs.configurations().filter(|(index, _)| *index <= since.max(until));
+    for (index, (_, configuration)) in newest_first {
+        is_known |=
             [configuration, &configuration.without_outgoing()].iter().any(|of| listed_in(of) == members);
-        is_known = is_equal || (is_known && index > since);
+        if index <= since {
+            break;
+        }
     }
     ensure!(
         is_known,

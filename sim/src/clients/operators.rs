@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use tonic::Status;
 
 /// Client number of the operator for users, alarms and queries. It is part of every operation id.
-const CLIENT: u32 = 4_000;
+const CLIENT: u32 = 6_000;
 /// Operators ask for hashes at multiples of this revision, so that different members hash the same.
 const HASH_STEP: i64 = 64;
 
@@ -91,6 +91,9 @@ impl Frontend<'_> {
         }
         if !self.serves(member, self.world.members[member].incarnation) {
             return self.end_order(op, Err(OrderError::Rejected("connection refused".into())));
+        }
+        if let Order::Rpc(method, _) = order {
+            self.world.log(|| about!([member, op], "{member} receives operation {op}: {method}"));
         }
         let credentials = self.credentials_of(identity);
         let worker = self.worker(member);
