@@ -10,6 +10,7 @@ use crate::engine::text::about;
 use bytes::Bytes;
 use quorate_checker::history::{OpId, Outcome, Response};
 use quorate_core::command::{Command, RequestError, prepare};
+use quorate_core::kv::auth::Caller;
 use quorate_core::machine::check_and_prepare;
 use quorate_core::member::{Body, LogInput, Request};
 use quorate_web::backend::Context;
@@ -82,8 +83,12 @@ impl Frontend<'_> {
             (context.request_bytes, self.workers[&member].server.options().max_request_bytes);
         let prepared = match check_and_prepare(&process.view, id, context.caller, command, bytes, bytes_max) {
             Ok(prepared) => prepared,
-            // Half of the permissions are checked only when the command is applied.
-            Err(RequestError::Auth(_)) if !op.is_multiple_of(2) => prepare(context.caller, command),
+            // Half of the permissions are checked only when the command is applied. The log cannot hold a bad token.
+            Err(RequestError::Auth(_))
+                if !op.is_multiple_of(2) && matches!(context.caller, Caller::User(_) | Caller::Anonymous) =>
+            {
+                prepare(context.caller, command)
+            }
             Err(error) => return drop(to.send(Err(error))),
         };
         let op = self.record_lock_write(op, command).unwrap_or(op);

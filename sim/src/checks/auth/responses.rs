@@ -6,7 +6,7 @@ use crate::checks::auth::rules::{self, Answer, Rules};
 use crate::checks::auth::tokens::Tokens;
 use crate::checks::check::ClusterView;
 use crate::clients::event::CallEvent;
-use crate::clients::logins::NOT_ENABLED;
+use crate::clients::logins::{NOT_ENABLED, OLD_TOKEN};
 use crate::clients::rpc::decode;
 use crate::engine::checker::Checker;
 use crate::engine::text::about;
@@ -55,6 +55,8 @@ struct Request {
     caller: Option<Caller>,
     /// The oldest state that may decide.
     since: LogIndex,
+    /// As in etcd, locks and elections keep the text of an error, but not always its code.
+    is_relayed: bool,
 }
 
 /// The applied index of a member whose state follows from the committed log.
@@ -103,7 +105,12 @@ impl Responses {
                 let is_linearizable = matches!(need, Need::Login { .. } | Need::Query(_));
                 let since =
                     if is_linearizable { cluster.logs.committed() } else { process.view.applied().index };
-                call.waiting.push_back(Request { need, caller, since });
+                call.waiting.push_back(Request {
+                    need,
+                    caller,
+                    since,
+                    is_relayed: call.path.starts_with("/v3"),
+                });
             }
             CallEvent::Received(message) => self.on_message(cluster, history, member, op, message),
             CallEvent::Failed { code, text } => {
@@ -157,7 +164,7 @@ impl Responses {
         cluster: &ClusterView,
         history: &History,
         (member, op): (usize, OpId),
-        Request { need, caller, since }: &Request,
+        Request { need, caller, since, is_relayed }: &Request,
         result: Result<&Bytes, (&str, &str)>,
     ) {
         let (Some(caller), Some(until)) = (*caller, applied(cluster, member)) else { return };
@@ -172,7 +179,7 @@ impl Responses {
                 let Some(&(known, expected)) = rules::ERRORS.iter().find(|(known, _)| *known == text) else {
                     return;
                 };
-                if code != code_name(expected) {
+                if code != code_name(expected) && !(*is_relayed && code == code_name(Code::Unknown)) {
                     return report(format!(
                         "with \"{text}\" and the code {code} instead of {}",
                         code_name(expected)
@@ -184,10 +191,16 @@ impl Responses {
         let later = history.range(since..).take_while(|(index, _)| **index <= until).map(|(_, rules)| rules);
         let mut expected = Vec::new();
         for rules in [rules_at(history, *since)].into_iter().chain(later) {
-            let answers = match need {
+            let mut answers = match need {
                 Need::Login { name, password } => vec![self.login(rules, name, password)],
                 _ => rules.answers(caller, need),
             };
+            // The log names only the user of an old token, so a later change can cause that user's error.
+            if let (Caller::OldToken(user), Need::User | Need::Lease(None) | Need::Change(_)) = (caller, need)
+                && expected.iter().chain(&answers).any(|answer| *answer != Err(OLD_TOKEN))
+            {
+                answers.extend(rules.answers(Caller::User(user), need));
+            }
             let is_true = answers.contains(&answer)
                 && match (need, result) {
                     (Need::Query(query), Ok(response)) => shows(rules, query, response.clone()),
