@@ -16,6 +16,7 @@ pub mod hub;
 pub mod leases;
 pub mod lock_calls;
 pub mod locks;
+pub mod misuse;
 pub mod operators;
 pub mod requests;
 pub mod responses;

@@ -326,7 +326,7 @@ impl<B: Backend> Service<B> {
         let connection = call.connection.as_ref();
         let reserved = match usize::try_from(bytes.saturating_mul(COPIES)).unwrap_or(usize::MAX) {
             _ if bytes <= knob!(UNCOUNTED_BYTES, 100) as u64 => return Ok(ResponsePermit::default()),
-            bytes @ ..=WHOLE_RESPONSE_BYTES => {
+            bytes if bytes <= knob!(WHOLE_RESPONSE_BYTES, 1000) => {
                 call.unless_left(limits.reserve_response(connection, bytes, bytes as u64)).await?
             }
             bytes => call.unless_left(limits.claim(Pool::Results, connection).wait_for(bytes)).await?,

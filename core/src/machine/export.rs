@@ -72,7 +72,7 @@ impl<R: StateReader> View<R> {
             ids.extend(record.versions().filter(counts).map(|version| (version.id, record)));
         }
         ids.sort_unstable_by_key(|(id, _)| *id);
-        for chunk in ids.chunks(CHUNK_VERSIONS) {
+        for chunk in ids.chunks(knob!(CHUNK_VERSIONS, 3)) {
             let found: Vec<_> =
                 chunk.iter().filter_map(|&(id, record)| Some((record, record.version(id)?))).collect();
             let kvs = self.store.rows(&found).map_err(|_| RequestError::StorageFailed)?;

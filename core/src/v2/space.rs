@@ -575,7 +575,7 @@ impl SpaceWriter {
         self.space.history.insert(index, Arc::clone(&event));
         while let Some(oldest) = self.space.history.first().map(|(oldest, _)| *oldest)
             && oldest < index
-            && (oldest + HISTORY_EVENTS <= index || self.space.history.sum().bytes > HISTORY_BYTES)
+            && (oldest + knob!(HISTORY_EVENTS, 8) <= index || self.space.history.sum().bytes > HISTORY_BYTES)
         {
             self.space.history.remove(&oldest);
             rows::delete_event(oldest, batch);

@@ -32,6 +32,8 @@ const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 #[derive(Debug, Default)]
 pub(crate) struct ErrorChecks {
     calls: BTreeMap<OpId, Call>,
+    /// The error that the next call of an operation deserves.
+    invalid: BTreeMap<OpId, (Code, &'static str)>,
     members: BTreeMap<usize, Past>,
 }
 
@@ -42,6 +44,7 @@ struct Call {
     require_leader: bool,
     /// As in etcd, locks and elections keep the text of an error, but not always its code.
     is_relayed: bool,
+    deserves: Option<(Code, &'static str)>,
     /// The errors that the member has given to the handler.
     rejections: Vec<RequestError>,
 }
@@ -132,10 +135,14 @@ impl ErrorChecks {
                             deadline,
                             require_leader,
                             is_relayed: path.starts_with("/v3"),
+                            deserves: self.invalid.remove(&op),
                             rejections: Vec::new(),
                         },
                     );
                 }
+            }
+            (&CallEvent::Invalid(code, text), _) => {
+                self.invalid.insert(op, (code, text));
             }
             (CallEvent::Wrong(text), _) => return Err(text.clone()),
             (CallEvent::Header(header), _) => return check_header(cluster, member, header.as_ref()),
@@ -163,7 +170,9 @@ impl Call {
         use RequestError as Member;
         let was = |last: Option<Nanos>| last.is_some_and(|last| last >= self.began);
         let was_told = |is_meant: fn(&Member) -> bool| self.rejections.iter().any(is_meant);
+        let deserved = self.deserves.filter(|(_, start)| text.starts_with(start));
         let (expected, is_true) = match text.strip_prefix("etcdserver: ").unwrap_or(text) {
+            _ if deserved.is_some() => (deserved.map_or(code, |(code, _)| code), true),
             "context deadline exceeded" => {
                 (Code::DeadlineExceeded, self.deadline.is_some_and(|deadline| deadline <= cluster.now))
             }

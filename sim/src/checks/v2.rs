@@ -7,8 +7,9 @@ use crate::clients::v2::{Operation, Outcome, Sessions, V2Call, is_op};
 use crate::engine::text::{Text, about};
 use quorate_checker::history::OpId;
 use quorate_core::command::{Alarm, AlarmKind, Command, decode_with_header};
+use quorate_core::knob;
 use quorate_core::types::{RequestId, WallMs};
-use quorate_core::v2::{self, Access, Caller, Change, Event, Guarded, GuardedChange};
+use quorate_core::v2::{self, Access, Caller, Change, Event, Guarded, GuardedChange, HISTORY_EVENTS};
 use quorate_testkit::v2_model::Model;
 use quorate_testkit::v2_users::Users;
 use std::collections::{BTreeMap, BTreeSet};
@@ -186,7 +187,7 @@ impl Replay<'_> {
             Ok(event) => Err(format!(
                 "waited for {point:?} from {from} and got {event:?}, but the log has {expected:?}"
             )),
-            Err(error) if error.index >= from + v2::HISTORY_EVENTS => Ok(()),
+            Err(error) if error.index >= from + knob!(HISTORY_EVENTS, 8) => Ok(()),
             Err(error) => Err(format!("waited from {from} and got {error}, although the history is kept")),
         }
     }

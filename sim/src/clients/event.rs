@@ -71,6 +71,8 @@ pub enum CallEvent {
         timeout: Option<Nanos>,
         require_leader: bool,
     },
+    /// The next call of the operation is invalid. Its error must have this code, and begin with this text.
+    Invalid(Code, &'static str),
     /// The member has rejected a request of the call's handler. The client does not see this.
     Rejected(RequestError),
     /// The client requires a leader, and has waited this long for the next frame.

@@ -4,6 +4,7 @@ use crate::clients::accounts::Accounts;
 use crate::clients::calls::{CallOptions, call};
 use crate::clients::effect::{Effect, emit};
 use crate::clients::event::ClientEvent;
+use crate::clients::misuse::Misuse;
 use crate::clients::script::{ScriptStep, replay};
 use crate::clients::sessions::{Operation, PROBES, Sessions};
 use crate::clients::timer::ClientTimer;
@@ -31,6 +32,9 @@ use tokio::sync::Notify;
 
 /// The longest pause of a client between two slices of a response.
 const SLICE_PAUSE_MAX: Nanos = 40 * MILLISECOND;
+
+/// How many of a thousand calls follow an invalid one.
+const MISUSE_PERMILLE: u64 = 15;
 
 /// All clients, and the workers that serve them.
 pub(crate) struct Clients {
@@ -281,7 +285,17 @@ impl Frontend<'_> {
         let backend = self.worker(member).backend.clone();
         let lists_leases = options.lists_keys && matches!(request, Request::LeaseRevoke { .. });
         let list = lists_leases.then(|| self.worker(member).connect(op, None, None));
+        // An invalid call may take time, and a serializable read must be served at the index that is recorded for it.
+        let may_misuse = self.world.phase == Phase::Chaos
+            && !self.world.outline.authenticates
+            && !request.is_serializable();
+        let misuse = (may_misuse && self.world.rng.permille(MISUSE_PERMILLE)).then(|| {
+            (Misuse::draw(&mut self.world.rng), self.worker(member).connect(op, None, Some(MILLISECOND)))
+        });
         self.begin_call(member, op, async move {
+            if let Some((misuse, channel)) = misuse {
+                misuse.send(channel).await;
+            }
             if let Some(channel) = list {
                 leases::check_list(channel, &backend).await;
             }

@@ -13,7 +13,9 @@ use prost::Message;
 use quorate_web::proto::etcdserverpb::CompactionResponse;
 use quorate_web::{Connection, ResponseBody, Routes};
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::pin::pin;
+use std::task::Poll;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -64,7 +66,21 @@ impl Channel {
                 };
                 frames.push(Ok::<_, Status>(Frame::data(bytes.split_to(length))));
             }
-            stream::iter(frames)
+            stream::iter(frames).enumerate().then(|(place, frame)| async move {
+                // So the handler also has to wait for the rest of a message.
+                if place % 2 == 1 {
+                    let mut has_waited = false;
+                    poll_fn(|context| {
+                        if std::mem::replace(&mut has_waited, true) {
+                            return Poll::Ready(());
+                        }
+                        context.waker().wake_by_ref();
+                        Poll::Pending
+                    })
+                    .await;
+                }
+                frame
+            })
         });
         let request = request.body(Body::new(StreamBody::new(frames))).expect("the headers are valid");
         let response = self.routes.serve(request, Some(self.connection)).await;

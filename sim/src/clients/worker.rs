@@ -86,6 +86,8 @@ impl Worker {
                 roomy.proposal_bytes
             },
             response_bytes: if parameters.tiny { 256 << 10 } else { roomy.response_bytes },
+            received_bytes: if parameters.tiny { 1 << 10 } else { roomy.received_bytes },
+            result_bytes: if parameters.tiny { 256 << 10 } else { roomy.result_bytes },
             v2: V2Access::Open,
             ..roomy
         };

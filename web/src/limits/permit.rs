@@ -46,7 +46,7 @@ impl Limits {
     ) -> Reservation {
         let mut reserved = self.claim(Pool::Responses, connection);
         let held = connection.map_or(0, |of| of.accounts()[Pool::Responses as usize].held.load(Relaxed));
-        if held + bytes > CONNECTION_RESPONSE_BYTES {
+        if held + bytes > knob!(CONNECTION_RESPONSE_BYTES, 300) {
             let spare = self.claim(Pool::Spare, connection).wait_as_newest(bytes);
             return tokio::select! {
                 biased;

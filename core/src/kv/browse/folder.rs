@@ -69,7 +69,7 @@ impl<R: StateReader> View<R> {
         let mut key_bytes = 0;
         let mut from = Some(from);
         while let Some((key, version)) = from.take().and_then(|from| self.first_key(scope, from)) {
-            if children.len() == PAGE_ENTRIES_MAX || key_bytes >= PAGE_KEY_BYTES {
+            if children.len() == PAGE_ENTRIES_MAX || key_bytes >= knob!(PAGE_KEY_BYTES, 20) {
                 return Folder { size, children, next: Some(key) };
             }
             key_bytes += key.len();

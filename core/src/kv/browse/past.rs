@@ -71,7 +71,7 @@ impl<R: StateReader> View<R> {
                 let end = key[scope.prefix.len()..].iter().position(|byte| Some(*byte) == separator);
                 let path = end.map_or(key, |end| &key[..=scope.prefix.len() + end]);
                 let is_new = children.last().is_none_or(|last| last.path[..] != *path);
-                let is_full = children.len() == PAGE_ENTRIES_MAX || key_bytes >= PAGE_KEY_BYTES;
+                let is_full = children.len() == PAGE_ENTRIES_MAX || key_bytes >= knob!(PAGE_KEY_BYTES, 20);
                 if work >= knob!(SLICE_BYTES, 8 << 10) || (is_new && is_full) {
                     return Ok(PastSlice { children, next: Some(Bytes::copy_from_slice(key)) });
                 }

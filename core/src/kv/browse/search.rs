@@ -214,7 +214,7 @@ impl<R: StateReader> Search<'_, R> {
     fn is_full(&self, unread: usize) -> bool {
         self.work >= knob!(SLICE_BYTES, 8 << 10)
             || self.matches.len() + unread >= PAGE_ENTRIES_MAX
-            || self.key_bytes >= PAGE_KEY_BYTES
+            || self.key_bytes >= knob!(PAGE_KEY_BYTES, 20)
     }
 
     fn remaining(&self, position: &Position) -> u64 {

@@ -106,8 +106,8 @@ pub(crate) async fn hash_kv<R: StateReader>(
     const STEP_ROWS: usize = 256;
     let mut scrub = Scrub::new(store.clone(), revision)?;
     loop {
-        meter.spend((STEP_ROWS * ROW_BYTES) as u64).await;
-        if let Some(hash) = scrub.advance(STEP_ROWS)? {
+        meter.spend((knob!(STEP_ROWS, 3) * ROW_BYTES) as u64).await;
+        if let Some(hash) = scrub.advance(knob!(STEP_ROWS, 3))? {
             return Ok(hash);
         }
     }

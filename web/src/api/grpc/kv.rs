@@ -105,7 +105,8 @@ impl<B: Backend> Service<B> {
         call: &Call,
         read: BoxFuture<'static, Result<OpReply, RequestError>>,
     ) -> Result<OpReply, ApiError> {
-        let pool = if sort_bytes > WHOLE_RESPONSE_BYTES { Pool::Results } else { Pool::Responses };
+        let pool =
+            if sort_bytes > knob!(WHOLE_RESPONSE_BYTES, 1000) { Pool::Results } else { Pool::Responses };
         let sorting = self.server.limits().claim(pool, call.connection.as_ref());
         let work = async move {
             let _sorting = sorting.wait_for(sort_bytes).await;
@@ -149,7 +150,7 @@ impl<B: Backend> Service<B> {
         let reply = step.end(self.evaluate(view, Op::Range(range), 0, call).await, Outcome::of_op)?;
         let OpReply::Range(reply) = reply else { unreachable!("the reply to a range") };
         let message = Message::of_range_stream(self.header(reply.revision), reply);
-        let slices = message.into_slices(self, call.clone(), CHUNK_BYTES);
+        let slices = message.into_slices(self, call.clone(), knob!(CHUNK_BYTES, 200));
         let chunks = slices.map(move |slice| {
             let view = backend.current();
             view.auth().check_read(caller, &keys)?;

@@ -30,6 +30,7 @@ use futures::{
     Stream, StreamExt as _, pin_mut,
     stream::{self, BoxStream},
 };
+use quorate_core::knob;
 use quorate_core::{
     command::RequestError,
     types::WatchId,
@@ -207,7 +208,7 @@ impl<B: Backend> WatchStream<B> {
         self.uncounted_bytes += kvs.map(|kv| kv.0.len()).sum::<usize>();
         self.uncounted_bytes += unread.as_ref().map_or(0, |unread| unread.bytes() as usize);
         let last_key = || events.last().map(|last| last.kv.key()).or_else(|| Some(unread.as_ref()?.key()));
-        if self.uncounted_bytes >= PORTION_BYTES
+        if self.uncounted_bytes >= knob!(PORTION_BYTES, 50)
             && let Some(key) = last_key()
         {
             let portion = Outcome::Events(std::mem::take(&mut self.uncounted_bytes) as u64);
