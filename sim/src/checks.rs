@@ -10,6 +10,7 @@ pub mod digests;
 pub mod effort;
 pub mod ensure;
 pub mod errors;
+pub mod headers;
 pub mod health;
 pub mod history;
 pub mod inspection;
@@ -44,6 +45,7 @@ fn all(world: &World) -> Vec<Box<dyn Check>> {
         Box::<digests::DigestChecks>::default(),
         Box::<effort::EffortChecks>::default(),
         Box::<errors::ErrorChecks>::default(),
+        Box::new(headers::HeaderCheck),
         Box::new(health::HealthChecks),
         Box::new(leases::LeaseChecks::new(world)),
         Box::<locks::LockChecks>::default(),

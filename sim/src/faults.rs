@@ -20,6 +20,7 @@ pub mod old_copy;
 pub mod operator;
 pub mod processes;
 pub mod requests;
+pub mod reset;
 pub mod scenarios;
 pub mod scene;
 pub mod schedule;
@@ -39,6 +40,7 @@ inject::faults! {
     operator::{Reconfigure},
     processes::{Kill, KillAll, KillTogether, Pause, SlowCpu, Stutter, Tiny},
     requests::{Compaction, Inspect},
+    reset::{Reset},
     scenarios::{Scenario},
     snapshots::{ReceiverKill, SenderKill, SnapshotCut, SnapshotFlip},
 }

@@ -31,3 +31,15 @@ fn no_folder_of_the_simulator_imports_one_above_it() {
     }
     assert_none(wrong, "emit an event or return an action instead, or move what both folders need down");
 }
+
+#[test]
+fn contributing_quotes_a_real_fault_and_a_real_check() {
+    for path in ["sim/src/faults/reset.rs", "sim/src/checks/headers.rs"] {
+        let text = document(path);
+        let code = &text[text.find("#[derive").expect("a type follows the imports")..];
+        assert!(
+            document("CONTRIBUTING.md").contains(code),
+            "copy {path} to CONTRIBUTING.md, without its imports"
+        );
+    }
+}

@@ -12,7 +12,6 @@ use crate::member::event::Event;
 use crate::member::host::Half;
 use quorate_checker::history::{Keys, OpId, Outcome, Put, Refused, Request};
 use quorate_core::command::RequestError;
-use quorate_web::proto::etcdserverpb::ResponseHeader;
 use std::collections::BTreeMap;
 use tonic::Code;
 
@@ -76,11 +75,8 @@ impl Check for ErrorChecks {
         let (checker, member, op, result) = match *event {
             ClientEvent::Call { member, op, ref event } => {
                 self.follow(cluster, member);
-                let checker = if matches!(event, CallEvent::Header(_) | CallEvent::Wrong(_)) {
-                    Checker::Responses
-                } else {
-                    Checker::Errors
-                };
+                let checker =
+                    if matches!(event, CallEvent::Wrong(_)) { Checker::Responses } else { Checker::Errors };
                 (checker, member, op, self.on_call(cluster, member, op, event))
             }
             ClientEvent::Returned { member, op, ref request, ref outcome, .. } => {
@@ -145,7 +141,7 @@ impl ErrorChecks {
                 self.invalid.insert(op, (code, text));
             }
             (CallEvent::Wrong(text), _) => return Err(text.clone()),
-            (CallEvent::Header(header), _) => return check_header(cluster, member, header.as_ref()),
+            (CallEvent::Header(_), _) => {}
             (CallEvent::Rejected(error), Some(call)) => call.rejections.push(error.clone()),
             (CallEvent::Failed { code, text }, Some(call)) => {
                 return call.check_error(cluster, past, *code, text);
@@ -244,24 +240,6 @@ impl Call {
         );
         Ok(())
     }
-}
-
-fn check_header(cluster: &ClusterView, member: usize, header: Option<&ResponseHeader>) -> Result<(), String> {
-    let header = header.ok_or("gets a response without a header")?;
-    let status = cluster.members.process(member).log.status();
-    ensure!(
-        header.cluster_id != 0 && header.member_id == status.member.0,
-        "gets a header that names member {:x} of cluster {:x}",
-        header.member_id,
-        header.cluster_id
-    );
-    ensure!(
-        header.raft_term <= status.term.0,
-        "gets a header with term {}, but the member is in term {}",
-        header.raft_term,
-        status.term
-    );
-    Ok(())
 }
 
 /// An invalid request is rejected, and a request is rejected as invalid only if it is.
