@@ -17,6 +17,7 @@ pub mod leases;
 pub mod lock_calls;
 pub mod locks;
 pub mod logins;
+pub mod misuse;
 pub mod operators;
 pub mod requests;
 pub mod responses;

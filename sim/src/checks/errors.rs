@@ -12,7 +12,6 @@ use crate::member::event::Event;
 use crate::member::host::Half;
 use quorate_checker::history::{Keys, OpId, Outcome, Put, Refused, Request};
 use quorate_core::command::RequestError;
-use quorate_web::proto::etcdserverpb::ResponseHeader;
 use std::collections::BTreeMap;
 use tonic::Code;
 
@@ -32,6 +31,8 @@ const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 #[derive(Debug, Default)]
 pub(crate) struct ErrorChecks {
     calls: BTreeMap<OpId, Call>,
+    /// The error that the next call of an operation deserves.
+    invalid: BTreeMap<OpId, (Code, &'static str)>,
     members: BTreeMap<usize, Past>,
 }
 
@@ -42,6 +43,7 @@ struct Call {
     require_leader: bool,
     /// As in etcd, locks and elections keep the text of an error, but not always its code.
     is_relayed: bool,
+    deserves: Option<(Code, &'static str)>,
     /// The errors that the member has given to the handler.
     rejections: Vec<RequestError>,
 }
@@ -73,11 +75,8 @@ impl Check for ErrorChecks {
         let (checker, member, op, result) = match *event {
             ClientEvent::Call { member, op, ref event } => {
                 self.follow(cluster, member);
-                let checker = if matches!(event, CallEvent::Header(_) | CallEvent::Wrong(_)) {
-                    Checker::Responses
-                } else {
-                    Checker::Errors
-                };
+                let checker =
+                    if matches!(event, CallEvent::Wrong(_)) { Checker::Responses } else { Checker::Errors };
                 (checker, member, op, self.on_call(cluster, member, op, event))
             }
             ClientEvent::Returned { member, op, ref request, ref outcome, .. } => {
@@ -132,13 +131,17 @@ impl ErrorChecks {
                             deadline,
                             require_leader,
                             is_relayed: path.starts_with("/v3"),
+                            deserves: self.invalid.remove(&op),
                             rejections: Vec::new(),
                         },
                     );
                 }
             }
+            (&CallEvent::Invalid(code, text), _) => {
+                self.invalid.insert(op, (code, text));
+            }
             (CallEvent::Wrong(text), _) => return Err(text.clone()),
-            (CallEvent::Header(header), _) => return check_header(cluster, member, header.as_ref()),
+            (CallEvent::Header(_), _) => {}
             (CallEvent::Rejected(error), Some(call)) => call.rejections.push(error.clone()),
             (CallEvent::Failed { code, text }, Some(call)) => {
                 return call.check_error(cluster, past, *code, text);
@@ -163,7 +166,9 @@ impl Call {
         use RequestError as Member;
         let was = |last: Option<Nanos>| last.is_some_and(|last| last >= self.began);
         let was_told = |is_meant: fn(&Member) -> bool| self.rejections.iter().any(is_meant);
+        let deserved = self.deserves.filter(|(_, start)| text.starts_with(start));
         let (expected, is_true) = match text.strip_prefix("etcdserver: ").unwrap_or(text) {
+            _ if deserved.is_some() => (deserved.map_or(code, |(code, _)| code), true),
             "context deadline exceeded" => {
                 (Code::DeadlineExceeded, self.deadline.is_some_and(|deadline| deadline <= cluster.now))
             }
@@ -235,24 +240,6 @@ impl Call {
         );
         Ok(())
     }
-}
-
-fn check_header(cluster: &ClusterView, member: usize, header: Option<&ResponseHeader>) -> Result<(), String> {
-    let header = header.ok_or("gets a response without a header")?;
-    let status = cluster.members.process(member).log.status();
-    ensure!(
-        header.cluster_id != 0 && header.member_id == status.member.0,
-        "gets a header that names member {:x} of cluster {:x}",
-        header.member_id,
-        header.cluster_id
-    );
-    ensure!(
-        header.raft_term <= status.term.0,
-        "gets a header with term {}, but the member is in term {}",
-        header.raft_term,
-        status.term
-    );
-    Ok(())
 }
 
 /// An invalid request is rejected, and a request is rejected as invalid only if it is.
