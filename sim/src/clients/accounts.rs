@@ -209,7 +209,7 @@ impl Frontend<'_> {
     }
 }
 
-/// A change writes itself in words, without its secrets.
+/// The other changes describe themselves in words.
 fn words(change: &AuthChange) -> String {
     match change {
         AuthChange::GrantPermission { role, .. } => format!("grant a permission to role {role}"),

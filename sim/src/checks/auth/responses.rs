@@ -18,6 +18,9 @@ use quorate_web::proto::etcdserverpb as pb;
 use std::collections::{BTreeMap, VecDeque};
 use tonic::Code;
 
+/// With a tiny budget, a longer request may wait for memory before it is authenticated.
+const PROMPT_BYTES_MAX: usize = 16 << 10;
+
 /// The rules after each entry that changed them.
 pub type History = BTreeMap<LogIndex, Rules>;
 
@@ -102,6 +105,12 @@ impl Responses {
                 let Some(need) = needs::of(&call.path, message.clone(), keys_of) else { return };
                 // Each watch of a stream is authenticated when it is created.
                 let caller = if call.is_watch() { present(call.token.as_deref()) } else { call.caller };
+                let may_wait = cluster.parameters.tiny && message.len() > PROMPT_BYTES_MAX;
+                let caller = caller.filter(|_| !may_wait);
+                if may_wait {
+                    self.callers.entry(op).or_default().push(None);
+                    call.token.iter().for_each(|token| self.tokens.forget(token));
+                }
                 let is_linearizable = matches!(need, Need::Login { .. } | Need::Query(_));
                 let since =
                     if is_linearizable { cluster.logs.committed() } else { process.view.applied().index };

@@ -22,7 +22,7 @@ struct Token {
 
 #[derive(Debug, Default)]
 pub struct Tokens {
-    /// `None`: the state of the issuer was unknown.
+    /// `None`: the model does not know whether the token is valid.
     issued: BTreeMap<String, Option<Token>>,
 }
 
@@ -46,6 +46,11 @@ impl Tokens {
             Some(Token { name: name.into(), user, revision, key, issuer, issued_ms, used: BTreeMap::new() })
         });
         self.issued.entry(text).or_insert(token);
+    }
+
+    /// The token was used at an unknown time, so its expiry is unknown, too.
+    pub fn forget(&mut self, text: &str) {
+        self.issued.entry(text.into()).and_modify(|token| *token = None);
     }
 
     /// The caller that a token stands for now, at a member with these rules. `None` if that is unknown.
