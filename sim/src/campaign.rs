@@ -167,12 +167,10 @@ fn tell(schedule: &Schedule, outcomes: &Outcomes, arguments: &Arguments) -> Resu
         return Ok(());
     }
     let ignored = arguments.without_checker;
-    let mut report = Report::of(schedule, ignored, outcomes, command(arguments, schedule));
-    if let Some(runs) = arguments.inevitable {
-        report.measure_odds(schedule, ignored, runs, arguments.jobs);
-    }
+    let report = Report::of(schedule, ignored, outcomes, command(arguments, schedule));
+
     report.last_notes(arguments.trace).iter().for_each(|note| println!("{note}"));
-    if arguments.explain || report.odds.is_some() {
+    if arguments.explain {
         print!("{}", report.explanation());
     } else if has_failed {
         print!("{}", report.summary());

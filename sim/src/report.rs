@@ -1,7 +1,6 @@
 //! The report of a run: the broken property, the facts that contradict it, and the events that led there.
 
 mod causes;
-pub mod odds;
 mod page;
 mod selection;
 mod terminal;
@@ -17,7 +16,6 @@ use crate::recording::{Note, Recording, words};
 use crate::run::run;
 use crate::run::simulation::Outcomes;
 use crate::setting::parameters::Parameters;
-use odds::Odds;
 use selection::Selection;
 use std::sync::{Arc, PoisonError};
 
@@ -39,7 +37,6 @@ pub struct Report {
     checker: Option<Checker>,
     recording: Recording,
     selection: Selection,
-    pub odds: Option<Odds>,
     /// The command that repeats the run. It names a planted mutant, so it is always shown last.
     command: String,
 }
@@ -67,7 +64,7 @@ impl Report {
             verdict += &format!("\nThe run was not repeatable. Please report this. At first it had: {first}");
         }
         let (moment, setting) = (selection.moment, setting(schedule));
-        Self { title, property, verdict, setting, moment, checker, recording, selection, odds: None, command }
+        Self { title, property, verdict, setting, moment, checker, recording, selection, command }
     }
 
     /// The last events of the run.

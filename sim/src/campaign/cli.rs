@@ -36,7 +36,7 @@ pub struct Arguments {
     /// Visit every state of three consensus actors within a scope: a name, or bounds such as
     /// elected,n2=1,writes=2. The scope `mutants` checks that the exploration finds planted bugs
     #[arg(long, group = "what", value_name = "SCOPE", num_args = 0..=1, default_missing_value = "small")]
-    #[arg(conflicts_with_all = ["shrink", "save", "explain", "report", "inevitable", "export"])]
+    #[arg(conflicts_with_all = ["shrink", "save", "explain", "report",  "export"])]
     pub explore: Option<String>,
     /// Plant each mutant in turn, and fail unless its test, its regression or a seed finds it (needs
     /// `cargo run -p mutate -- sim`). With names: only these mutants. Without: also `--explore mutants`
@@ -75,11 +75,7 @@ pub struct Arguments {
     /// Write the report of --explain to a self-contained HTML page with a timeline
     #[arg(long, value_name = "FILE", conflicts_with_all = ["mutants", "merge"])]
     pub report: Option<PathBuf>,
-    /// Add to the report when the violation became inevitable: repeat the run RUNS times with new random
-    /// numbers from each of 20 times on
-    #[arg(long, value_name = "RUNS", num_args = 0..=1, default_missing_value = "50")]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..), conflicts_with_all = ["mutants", "merge"])]
-    pub inevitable: Option<u16>,
+
     /// Write the history of a single run with the order of its log, for sim/verify.py
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seeds", "mutants", "merge"])]
     pub export: Option<PathBuf>,

@@ -39,24 +39,6 @@ const MOMENT_BITS: u32 = 20;
 /// Distance in the stream between two moments: more words than are ever drawn in one.
 const MOMENT_WORDS: u128 = 1 << 24;
 
-/// New random numbers from a time on: the streams continue at places that no run reaches.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Redraw {
-    pub from: Nanos,
-    /// Each number gives different random numbers.
-    pub number: u64,
-}
-
-impl Redraw {
-    /// Longer than any run: about 18 minutes.
-    const DISTANCE: Nanos = 1 << 40;
-
-    /// The time to pass to [`Rng::seek`].
-    pub const fn shift(self, now: Nanos) -> Nanos {
-        if now < self.from { now } else { now + (self.number + 1) * Self::DISTANCE }
-    }
-}
-
 #[derive(Clone, Debug)]
 pub struct Rng {
     stream: ChaCha8Rng,

@@ -14,7 +14,7 @@ use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::hash::Hash128;
 use crate::engine::network::MEMBERS_MAX;
-use crate::engine::randomness::{Purpose, Redraw, Rng};
+use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::Fault;
 use crate::faults::inject::Inject;
 use crate::setting::mix::Mix;
@@ -111,9 +111,7 @@ pub struct Schedule {
     /// The mutant that this schedule finds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,
-    /// Set only while [`crate::report::odds`] repeats a run.
-    #[serde(skip)]
-    pub redraw: Option<Redraw>,
+
     /// The run ends at this time. Set only while a failing run is repeated many times.
     #[serde(skip)]
     pub horizon: Option<Nanos>,

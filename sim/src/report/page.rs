@@ -1,9 +1,7 @@
 //! A report as one HTML page that loads nothing else. The text needs no script; the timeline does.
 
-use super::odds::Odds;
 use super::timeline::{ms, tone};
 use super::{LETTERS_MAX, Report};
-use crate::engine::clock::Nanos;
 use crate::recording::{Note, Sample, words};
 
 const TIMELINE: &str = include_str!("../../../web/console/timeline.js");
@@ -15,7 +13,6 @@ impl Report {
         let facts = self.list(self.notes(&self.selection.facts), usize::MAX);
         let events = self.list(self.notes(&self.selection.events), LETTERS_MAX);
         let last = self.list(self.notes(&self.selection.last), LETTERS_MAX);
-        let odds: String = self.odds.iter().map(|odds| self.chart(odds)).collect();
         let columns: String =
             Sample::COLUMNS.iter().map(|name| format!("<th scope=col>{name}</th>")).collect();
         // Inside a script element, no text may look like a tag.
@@ -32,7 +29,6 @@ impl Report {
             facts = section("The facts", &facts),
             events = section(self.heading_of_events(), &events),
             last = section("The last steps of the members involved", &last),
-            odds = section("When did it become inevitable?", &odds),
             columns = columns,
             data = data,
             timeline = TIMELINE,
@@ -53,20 +49,6 @@ impl Report {
         };
         let rows: String = notes.map(row).collect();
         if rows.is_empty() { rows } else { format!("<ol>\n{rows}</ol>") }
-    }
-
-    fn chart(&self, odds: &Odds) -> String {
-        let row = |(from, failures): (&Nanos, &usize)| {
-            let class = if odds.step().is_some_and(|(_, to)| to == *from) { "fact" } else { "muted" };
-            let (at, time, runs) = (ms(*from), words::seconds(*from), odds.runs);
-            format!(
-                "<li class={class}><button data-at={at}>{time}</button> <label><progress max={runs} \
-                 value={failures}></progress> {failures} of {runs}</label></li>\n"
-            )
-        };
-        let rows: String = odds.failures.iter().map(row).collect();
-        let events = self.list(self.notes_of_step(odds), LETTERS_MAX);
-        format!("<p>{}</p><ol>{rows}</ol><p><strong>{}</strong></p>{events}", Odds::METHOD, odds.conclusion())
     }
 }
 

@@ -1,11 +1,7 @@
 //! A report as text for a terminal.
 
-use super::odds::Odds;
 use super::{LETTERS_MAX, Report};
 use crate::recording::{Note, Sample, words};
-
-/// The width of a bar for 100 %.
-const BAR: usize = 25;
 
 impl Report {
     /// The verdict and the facts.
@@ -23,7 +19,6 @@ impl Report {
             (self.heading_of_events(), self.selection.events.iter().map(row).collect()),
             ("The members at that moment", self.members()),
             ("The last steps of the members involved", self.selection.last.iter().map(row).collect()),
-            ("When did it become inevitable?", self.odds.iter().map(|odds| self.bars(odds)).collect()),
         ];
         let sections: String = sections.iter().map(|(heading, body)| section(heading, body)).collect();
         format!("{}{sections}\nTo reproduce: {}\n", self.head(), self.command)
@@ -51,16 +46,6 @@ impl Report {
         rows.iter()
             .map(|row| row.iter().enumerate().map(cell).collect::<String>().trim_end().to_owned() + "\n")
             .collect()
-    }
-
-    fn bars(&self, odds: &Odds) -> String {
-        let bar = |(from, failures): (&u64, &usize)| {
-            let bar = "#".repeat((failures * BAR).div_ceil(odds.runs));
-            format!("  {:>10}  {bar:<BAR$} {failures} of {}\n", words::seconds(*from), odds.runs)
-        };
-        let bars: String = odds.failures.iter().map(bar).collect();
-        let events: String = self.notes_of_step(odds).map(|note| line(' ', note, LETTERS_MAX)).collect();
-        format!("  {}\n{bars}  {}\n{events}", Odds::METHOD, odds.conclusion())
     }
 }
 

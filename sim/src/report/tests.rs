@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::engine::clock::SECOND;
-use crate::engine::randomness::Redraw;
 use crate::engine::text::{Text, about};
 use crate::faults::nemesis;
 use crate::recording::{Kind, Lane, Topic};
@@ -76,18 +75,4 @@ fn a_page_stands_alone_and_ends_with_the_command() {
     assert!(!page.contains("<img") && !page.contains("<link") && !page.contains("<script src"));
     assert_eq!(page.matches("the command").count(), 1);
     assert!(page.contains("<pre>the command</pre></details>\n</main>"));
-}
-
-#[test]
-fn new_random_numbers_change_only_later_events() {
-    let from = 3 * SECOND;
-    let history = |redraw| {
-        let (outcomes, recording) = record(&Schedule { redraw, ..quiet() }, None);
-        let earlier =
-            recording.notes.iter().filter(|note| note.at < from).map(|note| (note.at, note.text.clone()));
-        (earlier.collect::<Vec<_>>(), outcomes.hash)
-    };
-    let (original, redrawn) = (history(None), history(Some(Redraw { from, number: 0 })));
-    assert_eq!(original.0, redrawn.0);
-    assert_ne!(original.1, redrawn.1);
 }

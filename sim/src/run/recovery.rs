@@ -233,7 +233,7 @@ impl Remains {
             short_log: first.short_log,
             authenticates: first.authenticates,
             mix: first.mix,
-            redraw: first.redraw,
+
             horizon: first.horizon,
             faults: first.faults.iter().filter(|item| item.fault == Fault::Tiny(Tiny {})).cloned().collect(),
             ..Schedule::default()

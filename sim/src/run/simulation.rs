@@ -212,11 +212,11 @@ impl Simulation {
             self.loss = Nanos::MAX;
         }
         self.world.now = at;
-        let place = self.schedule.redraw.map_or(at, |redraw| redraw.shift(at));
-        self.world.rng.seek(place);
-        self.world.network.seek(place);
-        self.rooms.faults.rng.seek(place);
-        self.world.members.iter_mut().for_each(|host| host.seek(place));
+
+        self.world.rng.seek(at);
+        self.world.network.seek(at);
+        self.rooms.faults.rng.seek(at);
+        self.world.members.iter_mut().for_each(|host| host.seek(at));
         self.events += 1;
         (at, member).hash(&mut self.world.trace.hash);
         self.world.trace.record(|recording| (recording.now, recording.turn) = (at, None));
