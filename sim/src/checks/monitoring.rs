@@ -48,7 +48,7 @@ impl Check for MonitoringChecks {
                 }
             }
             CallEvent::Sent(request) => {
-                drop(self.calls.entry(op).and_modify(|call| call.request = request.clone()))
+                self.calls.entry(op).and_modify(|call| call.request = request.clone());
             }
             CallEvent::Failed { .. } => drop(self.calls.remove(&op)),
             CallEvent::Received(response) => {
