@@ -144,7 +144,7 @@ fn run_one(schedule: &Schedule, arguments: &Arguments) -> Result<u8, String> {
     if outcomes.violation.is_none() && !arguments.explain {
         let totals = Totals::of(schedule.seed, &outcomes, None);
         print!("{}{totals}", statistics(&totals, arguments));
-        println!("took {took:.1?}\ntrace {}", outcomes.hash);
+        println!("took {:.1} s\ntrace {}", took.as_secs_f64(), outcomes.hash);
     }
     tell(schedule, &outcomes, arguments)?;
     if let Some(file) = &arguments.export {
@@ -222,7 +222,7 @@ fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
     let count = progress.remaining().start - first;
     let merged = Merged::of(&[progress])?;
     print!("{}{merged}", statistics(&merged.totals, arguments));
-    println!("{count} seeds took {:.1?} with --jobs {}", begun.elapsed(), arguments.jobs);
+    println!("{count} seeds took {:.1} s with --jobs {}", begun.elapsed().as_secs_f64(), arguments.jobs);
     if let Some(seed) = merged.totals.verdicts.keys().next() {
         let schedule = nemesis::schedule(*seed);
         println!();

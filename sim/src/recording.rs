@@ -8,6 +8,7 @@ pub mod members;
 mod messages;
 pub mod operations;
 pub mod trace;
+pub mod v2_words;
 pub mod words;
 
 use crate::engine::clock::Nanos;

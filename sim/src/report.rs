@@ -1,6 +1,7 @@
 //! The report of a run: the broken property, the facts that contradict it, and the events that led there.
 
 mod causes;
+mod mentions;
 pub mod odds;
 mod page;
 mod selection;
@@ -18,6 +19,7 @@ use crate::run::run;
 use crate::run::simulation::Outcomes;
 use crate::setting::parameters::Parameters;
 use odds::Odds;
+use quorate_core::member::Retention;
 use selection::Selection;
 use std::sync::{Arc, PoisonError};
 
@@ -86,6 +88,11 @@ impl Report {
         }
     }
 
+    fn heading_of_faults(&self) -> String {
+        let accused = words::list(&self.selection.accused);
+        format!("The active and the latest faults of {}", accused.trim_matches(['[', ']']))
+    }
+
     const fn heading_of_events(&self) -> &'static str {
         if self.checker.is_some() { "How it came about" } else { "Faults, crashes and leaders" }
     }
@@ -128,13 +135,17 @@ fn passed(outcomes: &Outcomes) -> (String, String, String) {
 fn setting(schedule: &Schedule) -> String {
     let Parameters { heartbeat, election, member, .. } = schedule.parameters();
     let quota = member.quota_bytes.map_or_else(String::new, |bytes| format!(", quota {bytes} bytes"));
+    let retention = match member.retention {
+        Retention::All => "no auto-compaction".into(),
+        Retention::Time(time) => format!("retention {} ms", time.as_millis()),
+        Retention::Revisions { count, .. } => format!("retention {count} revisions"),
+    };
     format!(
-        "Seed {}: {} members, heartbeat {} ms, election timeout {} ms, retention {:?}{quota}",
+        "Seed {}: {} members, heartbeat {} ms, election timeout {} ms, {retention}{quota}",
         schedule.seed,
         schedule.members,
         heartbeat / MILLISECOND,
         election / MILLISECOND,
-        member.retention,
     )
 }
 

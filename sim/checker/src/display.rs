@@ -87,7 +87,7 @@ impl Display for Range {
                 (self.min_create_revision != 0, &format!("min_create_revision={}", self.min_create_revision)),
                 (self.max_mod_revision != 0, &format!("max_mod_revision={}", self.max_mod_revision)),
                 (self.min_mod_revision != 0, &format!("min_mod_revision={}", self.min_mod_revision)),
-                (self.sorting() != (SortTarget::Key, SortOrder::None), &format!("sort={:?}", self.sorting())),
+                (self.sorting() != (SortTarget::Key, SortOrder::None), &sorting(self.sorting())),
                 (self.serializable, "serializable"),
                 (self.keys_only, "keys_only"),
                 (self.count_only, "count_only"),
@@ -163,7 +163,14 @@ impl Display for Outcome {
 
 impl Display for Refused {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        if let Self::Other(reason) = self { f.write_str(reason) } else { write!(f, "{self:?}") }
+        f.write_str(match self {
+            Self::Compacted => "the revision is compacted",
+            Self::FutureRevision => "the revision is in the future",
+            Self::KeyNotFound => "key not found",
+            Self::LeaseNotFound => "lease not found",
+            Self::LeaseExists => "the lease already exists",
+            Self::Other(reason) => reason,
+        })
     }
 }
 
@@ -226,4 +233,15 @@ impl Display for Event {
         write!(f, "revision {}: ", self.kv.mod_revision)?;
         if self.deleted { write!(f, "delete {}", key(&self.kv.key)) } else { write!(f, "put {}", self.kv) }
     }
+}
+
+fn sorting((target, order): (SortTarget, SortOrder)) -> String {
+    let target = match target {
+        SortTarget::Key => "key",
+        SortTarget::Version => "version",
+        SortTarget::Create => "create_revision",
+        SortTarget::Mod => "mod_revision",
+        SortTarget::Value => "value",
+    };
+    format!("sorted by {target}{}", if order == SortOrder::Descend { " descending" } else { "" })
 }

@@ -532,7 +532,7 @@ mod text {
             return Ok(text.into_bytes());
         }
         text.chars()
-            .map(|c| u8::try_from(c).map_err(|_| D::Error::custom(format!("character {c:?} is not a byte"))))
+            .map(|c| u8::try_from(c).map_err(|_| D::Error::custom(format!("character '{c}' is not a byte"))))
             .collect()
     }
 }

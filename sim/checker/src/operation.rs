@@ -118,7 +118,7 @@ impl<'a> History<'a> {
                         if let Outcome::Ok { response, .. } = outcome {
                             let created = &mut history.watches[*slot].created;
                             if !matches!(response, Response::Watch { .. }) || created.is_some() {
-                                return Err(malformed(*op, &format!("is a watch and returned {response:?}")));
+                                return Err(malformed(*op, &format!("is a watch and returned {response}")));
                             }
                             *created = Some((place, response.revision()));
                         }

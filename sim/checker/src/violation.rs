@@ -63,6 +63,34 @@ pub enum Property {
     Availability,
 }
 
+impl fmt::Display for Property {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::WellFormed => "the consistency of the records",
+            Self::RealTime => "the order in real time",
+            Self::Causality => "causality",
+            Self::Provenance => "the origin of each revision",
+            Self::Response => "the sequential model",
+            Self::Error => "the truth of errors",
+            Self::Compaction => "the order of compactions",
+            Self::Acknowledged => "the durability of acknowledged writes",
+            Self::Witness => "the consistency of the log",
+            Self::Session => "the order within a session",
+            Self::WatchOrdered => "the order of watch events",
+            Self::WatchUnique => "the uniqueness of watch events",
+            Self::WatchReliable => "the completeness of a watch",
+            Self::WatchAtomic => "the atomicity of watch events",
+            Self::WatchBookmarkable => "the promise of a progress notification",
+            Self::WatchPreviousValue => "the previous value of a watch event",
+            Self::WatchCancel => "the rule for cancelling a watch",
+            Self::Lease => "the lifetime of a lease",
+            Self::Lock => "the ownership of a lock",
+            Self::Register => "the linearizability of a register",
+            Self::Availability => "availability",
+        })
+    }
+}
+
 /// The reason why a history is not known to be valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
@@ -79,7 +107,7 @@ impl From<Violation> for Failure {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} violated", self.property)?;
+        write!(f, "{} is violated", self.property)?;
         if let Some(revision) = self.revision {
             write!(f, " at revision {revision}")?;
         }

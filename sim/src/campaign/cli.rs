@@ -108,7 +108,7 @@ fn minutes(text: &str) -> Result<Duration, String> {
 
 fn range(text: &str) -> Result<Range<u64>, String> {
     let (from, to) = text.split_once("..").ok_or("expected FROM..TO, such as 0..1000")?;
-    let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text:?}: {error}"));
+    let number = |text: &str| text.parse::<u64>().map_err(|error| format!("\"{text}\": {error}"));
     let range = number(from)?..number(to)?;
     if range.is_empty() { Err("the range is empty".into()) } else { Ok(range) }
 }

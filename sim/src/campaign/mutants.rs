@@ -95,7 +95,7 @@ pub fn find_all(mutants: &Mutants, names: &[String], arguments: &Arguments) -> R
         code = VIOLATION;
     }
     let tried = if names.is_empty() { mutants.all.len() } else { names.len() };
-    println!("found {} of {tried} mutants in {:.0?}", tried - survivors.len(), begun.elapsed());
+    println!("found {} of {tried} mutants in {} s", tried - survivors.len(), begun.elapsed().as_secs());
     if !survivors.is_empty() {
         println!("not found: {}", survivors.join(" "));
         code = VIOLATION;

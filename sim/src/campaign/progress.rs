@@ -115,7 +115,11 @@ impl Progress {
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Campaign { seeds, options, build }, Shard { number, count }) = (&self.campaign, self.shard);
-        write!(f, "shard {number}/{count} of the seeds {seeds:?} (build {build}; {options})")
+        write!(
+            f,
+            "shard {number}/{count} of the seeds {}..{} (build {build}; {options})",
+            seeds.start, seeds.end
+        )
     }
 }
 
@@ -161,7 +165,11 @@ impl fmt::Display for Merged {
         if self.count > 1 {
             write!(f, "{} of {} shards, ", self.shards.len(), self.count)?;
         }
-        writeln!(f, "{seeds} of the seeds {:?}: {failed} failed", self.campaign.seeds)?;
+        writeln!(
+            f,
+            "{seeds} of the seeds {}..{}: {failed} failed",
+            self.campaign.seeds.start, self.campaign.seeds.end
+        )?;
         write!(f, "{}", self.totals)?;
         let Some(seed) = verdicts.keys().next() else { return Ok(()) };
         writeln!(f, "To see the first: {} --seed {seed} --explain", self.campaign.options)

@@ -47,7 +47,7 @@ impl Totals {
             failed: verdict.is_some().into(),
             verdicts: verdict.map(|text| (seed, text)).into_iter().collect(),
             faults: counters.fired.iter().map(fault).collect(),
-            situations: counters.situations.iter().map(|of| (format!("{of:?}"), seed)).collect(),
+            situations: counters.situations.iter().map(|of| (of.to_string(), seed)).collect(),
         }
     }
 

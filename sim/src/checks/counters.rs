@@ -30,4 +30,24 @@ impl Counters {
             deletion_bytes: state.state_size().deletion_bytes,
         }
     }
+
+    /// The numbers that differ: `revision 7 against 8, keys 2 against 3`.
+    pub fn difference(&self, other: &Self) -> String {
+        let pairs = self.named().into_iter().zip(other.named()).filter(|(ours, theirs)| ours != theirs);
+        let texts = pairs.map(|((name, ours), (_, theirs))| format!("{name} {ours} against {theirs}"));
+        texts.collect::<Vec<_>>().join(", ")
+    }
+
+    fn named(&self) -> [(&'static str, String); 8] {
+        [
+            ("revision", self.revision.to_string()),
+            ("compact revision", self.compact_revision.to_string()),
+            ("v2 index", self.v2_index.to_string()),
+            ("keys", self.keys.to_string()),
+            ("live bytes", self.live_bytes.to_string()),
+            ("other bytes", self.other_bytes.to_string()),
+            ("bytes of deletions", self.deletion_bytes.to_string()),
+            ("digest", format!("{:08x}", self.digest as u32)),
+        ]
+    }
 }

@@ -6,6 +6,7 @@ use crate::engine::checker::Checker;
 use crate::engine::clock::{Nanos, SECOND};
 use crate::engine::text::{Text, about};
 use crate::member::event::Event;
+use crate::recording::words;
 use quorate_core::command::Range;
 use quorate_core::types::{KeyRange, LogIndex, Revision};
 use std::collections::BTreeMap;
@@ -35,7 +36,8 @@ impl Check for DigestChecks {
             let text = about!(
                 [other, member, applied],
                 "{other} and {member} have applied the same entries through {applied}, but their \
-                 states differ: {known:?} and {counters:?}"
+                 states differ: {}",
+                known.difference(&counters)
             );
             cluster.verdict.report(Checker::Digests, text);
         }
@@ -85,7 +87,7 @@ impl Check for DigestChecks {
             let (digest, hash) = match process.view.hash_kv(Revision(0)) {
                 Ok(hash) => (process.view.digest(), hash.hash),
                 Err(error) => {
-                    let text = format!("cannot hash its state: {error:?}");
+                    let text = format!("cannot hash its state: {}", words::variant(error));
                     return cluster.verdict.blame(Checker::Digests, member, text);
                 }
             };

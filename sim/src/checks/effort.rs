@@ -7,6 +7,7 @@ use crate::engine::network::MEMBERS_MAX;
 use crate::engine::text::{Text, about};
 use crate::member::event::Event;
 use crate::member::host::Half;
+use crate::recording::words;
 use crate::setting::phase::Phase;
 use quorate_core::member::{LogEffect, MemberEvent};
 use quorate_core::types::{Monotonic, Term};
@@ -74,7 +75,14 @@ impl EffortChecks {
         let deadline = cluster.members.process(member).deadline(half);
         let turns = &mut self.turns[member][half as usize];
         if !turns.count(cluster.now, now, deadline) {
-            let text = about!([member], "the {half:?} half of {member} is in an endless loop: {turns:?}");
+            let text = about!(
+                [member],
+                "the {} half of {member} is in an endless loop: {} turns in this second, and {} in a row with the \
+                 same missed deadline",
+                words::variant(half),
+                turns.in_second,
+                turns.overdue
+            );
             cluster.verdict.report(Checker::Effort, text);
         }
     }

@@ -5,6 +5,7 @@ use crate::engine::checker::Checker;
 use crate::engine::counters::FaultClass;
 use crate::engine::text::about;
 use crate::member::world::World;
+use crate::recording::words;
 use bytes::Bytes;
 use quorate_core::command::Range;
 use quorate_core::kv::auth::Caller;
@@ -16,7 +17,7 @@ use quorate_core::types::{Incarnation, KeyRange, LeaseId, MemberId, Revision};
 use quorate_etcd::{BackupWalk, Database, Destination, EtcdState, FileBytes, Importer, Versions};
 use quorate_testkit::MemoryStore;
 use std::collections::BTreeMap;
-use std::fmt::Debug;
+use std::fmt::Display;
 
 /// More pages than any listing of a run has.
 const PAGES_MAX: usize = 1_000;
@@ -29,9 +30,9 @@ type Checked<T = ()> = Result<T, Failure>;
 /// A difference, or the error of a read.
 pub(crate) struct Failure(pub String);
 
-impl<E: Debug> From<E> for Failure {
+impl<E: Display> From<E> for Failure {
     fn from(error: E) -> Self {
-        Self(format!("a read fails with {error:?}"))
+        Self(format!("a read fails with \"{error}\""))
     }
 }
 
@@ -59,14 +60,20 @@ fn browse(view: &View) -> Checked {
             let shown: Vec<_> = all.iter().filter(|kv| is_shown(kv.key())).collect();
             let scope = view.scope(caller, prefix.into());
             if scope.is_ok() || !shown.is_empty() {
-                browse_scope(view, &scope?, &shown)
-                    .map_err(|Failure(error)| Failure(format!("for {caller:?} below {prefix:?}, {error}")))?;
+                browse_scope(view, &scope.map_err(words::variant)?, &shown).map_err(|Failure(error)| {
+                    Failure(format!("as {} below \"{prefix}\", {error}", words::variant(caller)))
+                })?;
             }
         }
         if let Ok(page) = view.lease_page(caller, LeaseId(i64::MIN)) {
             let count = |id| all.iter().filter(|kv| kv.lease() == id).count() as u64;
             let listed = page.leases.iter().map(|lease| (lease.id, lease.key_count));
-            compare("the page of leases", listed.clone(), listed.map(|(id, _)| (id, count(id))))?;
+            compare(
+                "the page of leases",
+                listed.clone(),
+                listed.map(|(id, _)| (id, count(id))),
+                |(id, keys)| format!("lease {id} with {keys} keys"),
+            )?;
         }
         if let Ok(scope) = view.scope(caller, Bytes::new())
             && scope.is_complete()
@@ -91,12 +98,14 @@ fn browse_scope(view: &View, scope: &Scope, shown: &[&EncodedKeyValue]) -> Check
         Child::Key { key, .. } => (key, 1),
         Child::Folder { prefix, size } => (prefix, size.keys),
     });
-    compare("the folder", counted, expected)?;
+    compare("the folder", counted, expected, |(name, keys)| {
+        format!("{} with {keys} keys", words::quoted(name))
+    })?;
 
     let mut find = |text: &[u8]| text.iter().position(|byte| *byte == SEARCHED_BYTE);
     for in_values in [false, true] {
         let found = pages(|cursor| {
-            let slice = view.search(scope, in_values, cursor, &mut find)?;
+            let slice = view.search(scope, in_values, cursor, &mut find).map_err(words::variant)?;
             Ok((slice.matches, slice.next))
         })?;
         let expected = shown.iter().filter(|kv| {
@@ -104,34 +113,44 @@ fn browse_scope(view: &View, scope: &Scope, shown: &[&EncodedKeyValue]) -> Check
         });
         let mut found: Vec<_> = found.into_iter().map(|found| found.key).collect();
         found.sort();
-        compare("the search", found, expected.map(|kv| kv.key()))?;
+        compare("the search", found, expected.map(|kv| kv.key()), key)?;
     }
 
     let leased = shown.iter().filter(|kv| kv.lease() != LeaseId(0) && kv.key().starts_with(b"l/"));
     let owner = leased.min_by_key(|kv| kv.create_revision()).map(|kv| kv.key());
     let queue = view.lock_queues(scope).queues.into_iter().find(|queue| queue.name == "l");
-    compare("the front of the lock queue", queue.map(|queue| queue.keys[0].key.clone()), owner)
+    compare("the front of the lock queue", queue.map(|queue| queue.keys[0].key.clone()), owner, key)
 }
 
 fn browse_history(view: &View, caller: Caller, scope: &Scope) -> Checked {
     let oldest = view.compact_revision().max(Revision(1));
     let mut changes = BTreeMap::<Bytes, BTreeMap<Revision, EventKind>>::new();
-    for event in view.events(oldest, usize::MAX, usize::MAX)? {
+    for event in view.events(oldest, usize::MAX, usize::MAX).map_err(words::variant)? {
         changes.entry(event.key).or_default().insert(event.id.main, event.kind);
     }
-    for (key, changes) in &changes {
-        let listed = view.history(caller, key, view.revision())?.changes.into_iter();
+    for (name, changes) in &changes {
+        let listed = view.history(caller, name, view.revision()).map_err(words::variant)?.changes.into_iter();
         let listed = listed.map(|change| change.revision).filter(|revision| *revision > oldest);
-        compare("the history of a key", listed, changes.keys().rev().take(PAGE_ENTRIES_MAX).copied())?;
+        compare(
+            &format!("the history of {}", key(name)),
+            listed,
+            changes.keys().rev().take(PAGE_ENTRIES_MAX).copied(),
+            |at| format!("revision {at}"),
+        )?;
     }
     changes.retain(|_, changes| changes.values().next_back() == Some(&EventKind::Delete));
     let then: Vec<Bytes> = all_at(view, oldest)?.iter().map(|kv| kv.key()).collect();
     for (past, expected) in [(Past::At(oldest), then), (Past::Deleted, changes.into_keys().collect())] {
         let children = pages(|from: Option<Bytes>| {
-            let slice = view.past(scope, past, None, from.unwrap_or_default())?;
+            let slice = view.past(scope, past, None, from.unwrap_or_default()).map_err(words::variant)?;
             Ok((slice.children, slice.next))
         })?;
-        compare(&format!("the list {past:?}"), children.into_iter().map(|child| child.path), expected)?;
+        let list = if let Past::At(at) = past {
+            format!("the list of keys at revision {at}")
+        } else {
+            "the list of deleted keys".into()
+        };
+        compare(&list, children.into_iter().map(|child| child.path), expected, key)?;
     }
     Ok(())
 }
@@ -152,7 +171,7 @@ impl FileBytes for Backup {
 pub(crate) fn through_snapshot(view: &View, to: &Destination) -> Checked<MemoryStore> {
     let mut walk = BackupWalk::begin(view, Versions::of_release("3.7").expect("a known release"));
     let database = Database::open(Backup(pages(|_| {
-        let piece = walk.advance(view, BACKUP_PIECE_BYTES)?;
+        let piece = walk.advance(view, BACKUP_PIECE_BYTES).map_err(words::variant)?;
         let next = (!piece.is_empty()).then_some(());
         Ok((piece, next))
     })?))?;
@@ -182,15 +201,22 @@ fn restore(view: &View) -> Checked {
     let (member, incarnation, limits) = (MemberId(1), Incarnation(1), MachineLimits::default());
     let restored = Machine::open(MachineSettings { member, incarnation, limits }, store)?.view();
     for revision in [view.compact_revision().max(Revision(1)), view.revision()] {
-        compare("the restored backup", all_at(&restored, revision)?, all_at(view, revision)?)?;
+        compare(
+            "the restored backup",
+            all_at(&restored, revision)?,
+            all_at(view, revision)?,
+            words::key_value,
+        )?;
     }
     let leases = |view: &View| Vec::from_iter(view.leases().map(|(id, lease)| (id, lease.ttl_s)));
-    compare("the restored list of leases", leases(&restored), leases(view))
+    compare("the restored list of leases", leases(&restored), leases(view), |(id, ttl_s)| {
+        format!("lease {id} of {ttl_s} s")
+    })
 }
 
 fn all_at(view: &View, revision: Revision) -> Checked<Vec<EncodedKeyValue>> {
     let range = KeyRange { key: "\0".into(), end: "\0".into() };
-    Ok(view.range(&Range { range, revision, ..Range::default() })?.kvs)
+    Ok(view.range(&Range { range, revision, ..Range::default() }).map_err(words::variant)?.kvs)
 }
 
 /// Collects all pages. `read` returns one page and the start of the next.
@@ -207,14 +233,23 @@ fn pages<T, C>(mut read: impl FnMut(Option<C>) -> Checked<(Vec<T>, Option<C>)>) 
     Err(Failure(format!("a listing has more than {PAGES_MAX} pages")))
 }
 
-fn compare<T: PartialEq + Debug>(
+fn key(key: &Bytes) -> String {
+    format!("key {}", words::quoted(key))
+}
+
+fn compare<T: PartialEq>(
     subject: &str,
     found: impl IntoIterator<Item = T>,
     expected: impl IntoIterator<Item = T>,
+    describe: impl Fn(&T) -> String,
 ) -> Checked {
     let (found, expected) = (Vec::from_iter(found), Vec::from_iter(expected));
     match (0..=found.len()).map(|at| (found.get(at), expected.get(at))).find(|(a, b)| a != b) {
-        Some((found, expected)) => Err(Failure(format!("{subject} has {found:?} instead of {expected:?}"))),
+        Some((found, expected)) => {
+            let [found, expected] =
+                [found, expected].map(|item| item.map_or_else(|| "nothing".into(), &describe));
+            Err(Failure(format!("{subject} has {found} instead of {expected}")))
+        }
         None => Ok(()),
     }
 }

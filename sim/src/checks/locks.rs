@@ -13,6 +13,7 @@ use crate::engine::clock::{Nanos, SECOND};
 use crate::engine::text::{Text, about};
 use crate::member::event::Event;
 use crate::member::members::Members;
+use crate::recording::words;
 use bytes::Bytes;
 use quorate_core::command;
 use quorate_core::kv::lock_queue::{self, below, leader_query, prefix};
@@ -53,8 +54,12 @@ impl Check for LockChecks {
     fn unfinished(&self, cluster: &ClusterView) -> Option<Text> {
         let (key, &member) = self.waiting.iter().find(|(_, member)| cluster.members.is_member(**member))?;
         Some(
-            about!([member], "the client with queue key {key:?} still waits for its lock at {member}")
-                .with(key.to_vec()),
+            about!(
+                [member],
+                "the client with queue key {} still waits for its lock at {member}",
+                words::quoted(key)
+            )
+            .with(key.to_vec()),
         )
     }
 
@@ -128,9 +133,10 @@ impl LockChecks {
                 if is_true && (leader.kv.create_revision(), modified) > after {
                     return;
                 }
-                let kv = leader.kv.decode();
-                about!([state], "an observer was told in state {state} that {kv:?} leads, after {after:?}")
-                    .with(modified)
+                let (kv, (created, seen)) = (words::key_value(&leader.kv), after);
+                about!([state], "an observer gets {kv} as the leader at revision {state}, but this key was not first in the queue, \
+                     or is not newer than the previous leader (created {created}, modified {seen})")
+                    .with(modified).with(leader.kv.key().to_vec())
             }
         };
         cluster.verdict.report(Checker::Locks, text);
@@ -158,7 +164,7 @@ impl LockChecks {
         if delay > NOTIFICATION_DELAY_MAX + 2 * cluster.parameters.apply_stall {
             let text = about!(
                 [waits_at],
-                "{key:?} is first in the queue, but its client, which waits at {waits_at}, was not notified"
+                "{} is first in the queue since {}, but its client, which waits at {waits_at}, was not notified", words::quoted(key), words::seconds(*since)
             )
             .with(key.to_vec());
             cluster.verdict.report(Checker::Locks, text);
@@ -181,8 +187,13 @@ fn check_leases(cluster: &ClusterView, member: usize) {
     let queue = command::Range { range: below(&prefix(NAME)), ..command::Range::default() };
     for kv in cluster.members[member].peek(&queue).into_iter().flat_map(|reply| reply.kvs) {
         if cluster.members.process(member).view.lease(kv.lease()).is_none() {
-            let text = about!([member], "{member} keeps the queue key {:?}, which has no lease", kv.key())
-                .with(kv.key().to_vec());
+            let text = about!(
+                [member],
+                "{member} keeps the queue key {}, but its lease {} has ended",
+                words::quoted(kv.key()),
+                kv.lease()
+            )
+            .with(kv.key().to_vec());
             cluster.verdict.report(Checker::Cleanup, text);
         }
     }

@@ -7,6 +7,8 @@ use crate::checks::ensure::ensure;
 use crate::engine::checker::Checker;
 use crate::engine::clock::{Nanos, SECOND};
 use crate::member::event::Event;
+use crate::recording::{contents, words};
+use bytes::Bytes;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::command::Range;
 use quorate_core::kv::mvcc::{EncodedKeyValue, KvHash};
@@ -14,7 +16,6 @@ use quorate_core::machine::{Machine, MachineLimits, MachineSettings, View, store
 use quorate_core::types::{KeyRange, LeaseId, LogIndex, Revision};
 use quorate_core::v2::NodePath;
 use quorate_testkit::MemoryStore;
-use std::fmt::Debug;
 
 /// A comparison reads the whole state, so only one member is compared in this time.
 const PAUSE: Nanos = 4 * SECOND;
@@ -77,50 +78,81 @@ impl RebuildChecks {
         rebuilt.check();
         let rebuilt = rebuilt.view();
         let both = [running, &*rebuilt];
-        same("counters", both.map(Counters::of))?;
+        let [ours, theirs] = both.map(Counters::of);
+        ensure!(ours == theirs, "has other counters than a restart would give: {}", ours.difference(&theirs));
         same(
             "members",
+            both,
             both.map(|of| (of.members(), of.configuration(), of.removed(), of.confirmed_logs())),
         )?;
-        same("alarms and feature levels", both.map(|of| (of.alarms(), of.feature_levels())))?;
-        same("leases", both.map(|of| of.leases().collect::<Vec<_>>()))?;
-        same("users", both.map(|of| of.auth().users().collect::<Vec<_>>()))?;
-        same("roles", both.map(|of| of.auth().roles().collect::<Vec<_>>()))?;
-        same("v2 tree", both.map(|of| of.v2_get(&NodePath::default(), true, u64::MAX).ok()))?;
+        same("alarms and feature levels", both, both.map(|of| (of.alarms(), of.feature_levels())))?;
+        same("leases", both, both.map(|of| of.leases().collect::<Vec<_>>()))?;
+        same("users", both, both.map(|of| of.auth().users().collect::<Vec<_>>()))?;
+        same("roles", both, both.map(|of| of.auth().roles().collect::<Vec<_>>()))?;
+        same("v2 nodes", both, both.map(|of| of.v2_get(&NodePath::default(), true, u64::MAX).ok()))?;
         let all = Range { range: KeyRange { key: vec![0].into(), end: vec![0].into() }, ..Range::default() };
         let (Ok(keys), Ok(hash)) = (rebuilt.range(&all), rebuilt.hash_kv(Revision(0))) else {
             return Err("could not read its keys after a restart".into());
         };
         // The running state may still read a damaged row that the store has deleted since.
         if let Ok(own) = running.hash_kv(Revision(0)) {
-            same("hash of the keys", [own, hash])?;
+            ensure!(own == hash, "has {}, but a restart would give {}", describe(&own), describe(&hash));
         }
         both.into_iter().try_for_each(|state| check_counters(state, &keys.kvs))?;
         if let Some(expected) = self.before_compaction.take()
             && let Ok(kept) = running.hash_kv(expected.hash_revision)
             && kept.compact_revision == expected.compact_revision
         {
-            ensure!(kept == expected, "keeps {kept:?} for a compaction, but the rows had {expected:?}");
+            ensure!(
+                kept == expected,
+                "keeps {} for a compaction, but the rows had {}",
+                describe(&kept),
+                describe(&expected)
+            );
         }
         Ok(())
     }
 }
 
-fn same<T: PartialEq + Debug>(name: &str, [running, rebuilt]: [T; 2]) -> Result<(), String> {
-    ensure!(running == rebuilt, "has the {name} {running:?}, but a restart would give {rebuilt:?}");
-    Ok(())
+fn same<T: PartialEq>(name: &str, states: [&State; 2], [running, rebuilt]: [T; 2]) -> Result<(), String> {
+    if running == rebuilt {
+        return Ok(());
+    }
+    let [ours, theirs] = states.map(contents::of);
+    let items =
+        contents::compare(&contents::differing(&ours, &theirs), [("running", &ours), ("restarted", &theirs)]);
+    Err(format!("has other {name} at entry {} than a restart would give{items}", states[0].applied().index))
+}
+
+fn describe(KvHash { hash, hash_revision, compact_revision }: &KvHash) -> String {
+    format!("the hash {hash:08x} of the revisions {compact_revision} to {hash_revision}")
 }
 
 fn check_counters(state: &State, kvs: &[EncodedKeyValue]) -> Result<(), String> {
     let counted = (state.key_count(), state.live_bytes());
     let found = (kvs.len() as u64, kvs.iter().map(|kv| kv.0.len() as u64).sum::<u64>());
-    ensure!(counted == found, "counts {counted:?} keys and bytes, but has {found:?}");
+    ensure!(
+        counted == found,
+        "counts {} keys of {} bytes, but has {} keys of {} bytes",
+        counted.0,
+        counted.1,
+        found.0,
+        found.1
+    );
     let mut found: Vec<_> =
         kvs.iter().map(|kv| (kv.lease(), kv.key())).filter(|of| of.0 != LeaseId(0)).collect();
     let mut listed: Vec<_> =
         state.leases().flat_map(|(id, _)| state.lease_keys(id).map(move |key| (id, key))).collect();
     found.sort();
     listed.sort();
-    ensure!(listed == found, "lists {listed:?} as the keys of its leases, but has {found:?}");
+    let describe = |keys: &[(LeaseId, Bytes)]| {
+        words::list(keys.iter().map(|(id, key)| format!("{} of lease {id}", words::quoted(key))))
+    };
+    ensure!(
+        listed == found,
+        "lists {} as the keys of its leases, but has {}",
+        describe(&listed),
+        describe(&found)
+    );
     Ok(())
 }

@@ -1,10 +1,12 @@
-//! Invariants the responses of the v2 API against the committed log, which is replayed through a model of the
+//! Checks the responses of the v2 API against the committed log, which is replayed through a model of the
 //! tree.
 
 use crate::checks::ensure::ensure;
 use crate::checks::invariants::Invariants;
 use crate::clients::v2::{Operation, Outcome, Sessions, V2Call, is_op};
 use crate::engine::text::{Text, about};
+use crate::recording::v2_words;
+use crate::recording::words;
 use quorate_checker::history::OpId;
 use quorate_core::command::{Alarm, AlarmKind, Command, decode_with_header};
 use quorate_core::types::{RequestId, WallMs};
@@ -121,8 +123,12 @@ fn judge(op: OpId, result: Result<(), String>) -> Result<(), Text> {
     result.map_err(|text| about!([op], "v2 operation {op} {text}"))
 }
 
+fn describe<T>(result: &Result<T, (v2::ErrorCode, String)>, value: impl Fn(&T) -> String) -> String {
+    result.as_ref().map_or_else(|(code, cause)| format!("the error \"{}\" ({cause})", code.message()), value)
+}
+
 impl Replay<'_> {
-    /// Invariants the reads at the current index. The tree changes only together with its index.
+    /// Checks the reads at the current index. The tree changes only together with its index.
     fn check_reads(&self, reads: &mut BTreeSet<(u64, OpId)>) -> Result<(), Text> {
         let mut due = reads.extract_if(..=(self.model.index(), OpId::MAX), |_| true);
         due.try_for_each(|(index, op)| judge(op, self.check_read(index, &self.recorded.ops[&op])))
@@ -132,11 +138,17 @@ impl Replay<'_> {
         let (V2Call::Get { path, recursive, .. }, Some((returned, Outcome::Got { listing, .. }))) =
             (&operation.call, &operation.ended)
         else {
-            return Err(format!("got a listing for {:?}", operation.call));
+            return Err(format!("got a listing for {}", operation.call));
         };
         let expected = self.model.get(path, *recursive);
         let got = listing.clone().map_err(|error| (error.code, error.cause));
-        ensure!(got == expected, "read {path:?} at index {index} as {got:?}, but the log has {expected:?}");
+        ensure!(
+            got == expected,
+            "read \"{}\" at index {index} as {}, but the log has {}",
+            path.or_slash(),
+            describe(&got, v2_words::listing),
+            describe(&expected, v2_words::listing)
+        );
         let called = self.called.range(..=index).next_back().map_or(0, |(_, called)| *called);
         ensure!(called <= *returned, "read index {index}, which a change reached only after its return");
         Ok(())
@@ -155,7 +167,7 @@ impl Replay<'_> {
             return match ended {
                 None | Some(Outcome::Unknown) => Ok(()),
                 Some(Outcome::Refused(why)) if why == "NoSpace" || why == "Corrupt" => Ok(()),
-                got => Err(format!("is forbidden by an alarm, but returned {got:?}")),
+                Some(got) => Err(format!("is forbidden by an alarm, but returned {got}")),
             };
         }
         let done = self.users.apply(&mut self.model, at.0, request);
@@ -164,9 +176,15 @@ impl Replay<'_> {
                 None | Some(Outcome::Unknown) => {}
                 Some(Outcome::Changed(got)) => {
                     let got = got.clone().map(Some).map_err(|error| (error.code, error.cause));
-                    ensure!(got == done, "returned {got:?}, but the log has {done:?}");
+                    let event = |event: &Option<Event>| words::or_none(event.as_ref().map(v2_words::event));
+                    ensure!(
+                        got == done,
+                        "returned {}, but the log has {}",
+                        describe(&got, event),
+                        describe(&done, event)
+                    );
                 }
-                got => return Err(format!("is in the log, but returned {got:?}")),
+                Some(got) => return Err(format!("is in the log, but returned {got}")),
             }
             let before = self.called.last_key_value().map_or(0, |(_, called)| *called);
             self.called.insert(self.model.index(), before.max(operation.called));
@@ -184,7 +202,9 @@ impl Replay<'_> {
         match got {
             Ok(event) if Some(event) == expected => Ok(()),
             Ok(event) => Err(format!(
-                "waited for {point:?} from {from} and got {event:?}, but the log has {expected:?}"
+                "({call}) got {}, but the first such event in the log is {}",
+                v2_words::event(event),
+                words::or_none(expected.map(v2_words::event))
             )),
             Err(error) if error.index >= from + v2::HISTORY_EVENTS => Ok(()),
             Err(error) => Err(format!("waited from {from} and got {error}, although the history is kept")),
@@ -192,7 +212,7 @@ impl Replay<'_> {
     }
 }
 
-/// Invariants real-time order: an operation that had returned before another was called comes first, for changes
+/// Checks real-time order: an operation that had returned before another was called comes first, for changes
 /// in the log and for quorum reads. Other reads of one client at one process must not go back.
 fn check_real_time(recorded: &Recorded) -> Result<(), Text> {
     // From the end of the log: the earliest return of all later entries.

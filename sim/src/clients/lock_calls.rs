@@ -30,7 +30,7 @@ const REMOVALS_MIN: u32 = 3;
 impl Frontend<'_> {
     pub fn invoke_lock(&mut self, client: usize, member: usize, op: OpId, call: LockCall) {
         let world = &mut *self.world;
-        let text = || Text::from(format!("{call:?}")).with(call.key().to_vec());
+        let text = || Text::from(call.to_string()).with(call.key().to_vec());
         world.trace.record(|recording| recording.add_any_call(member, op, text()));
         let owned = self.sessions.fencing_tokens.get(&call.lease).copied();
         let operation = LockOperation {
@@ -147,7 +147,7 @@ impl Frontend<'_> {
             LockReply::Done => {}
         }
         let is_ok = reply != LockReply::Failed;
-        self.world.trace.record(|recording| recording.add_any_return(op, is_ok, &format!("{reply:?}")));
+        self.world.trace.record(|recording| recording.add_any_return(op, is_ok, &reply.to_string()));
         self.events.push_back(ClientEvent::Lock(Claim::Ends { key: call.key() }));
         self.resume_client(client, ActionResult::Lock(reply));
     }

@@ -25,7 +25,8 @@ const MAX_WAIT: Nanos = 60 * SECOND;
 /// The longest wait of a client for any other call.
 const SHORT_WAIT: Nanos = 3 * SECOND;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
+#[display("{step}, with lease {lease:x}")]
 pub struct LockCall {
     pub step: LockStep,
     /// 0 for an observer.
@@ -34,23 +35,33 @@ pub struct LockCall {
 }
 
 /// An RPC, with the fencing token if it needs one.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
 pub enum LockStep {
+    #[display("lock")]
     Lock,
+    #[display("unlock")]
     Unlock,
+    #[display("campaign")]
     Campaign,
+    #[display("proclaim as the owner since revision {_0}")]
     Proclaim(i64),
+    #[display("resign as the owner since revision {_0}")]
     Resign(i64),
+    #[display("observe the election")]
     Observe,
+    #[display("get the leader of the election")]
     Leader,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
 pub enum LockReply {
     /// With the fencing token.
+    #[display("owner, with the fencing token {_0}")]
     Owns(Revision),
+    #[display("done")]
     Done,
     /// The call has returned an error, or the client has given up.
+    #[display("failed")]
     Failed,
 }
 

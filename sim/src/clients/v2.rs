@@ -5,6 +5,7 @@
 use crate::clients::workload::{Action, ActionResult, Port};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Rng;
+use crate::recording::v2_words;
 use crate::setting::mix::Mix;
 use bytes::Bytes;
 use quorate_checker::history::OpId;
@@ -13,6 +14,7 @@ use quorate_core::v2::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt::{self, Display, Formatter};
 
 pub const V2_CLIENTS: u32 = 2;
 /// Client numbers of v2 clients start here.
@@ -36,6 +38,43 @@ pub enum Outcome {
     /// The request certainly had no effect.
     Refused(String),
     Unknown,
+}
+
+impl Display for V2Call {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let below = |recursive: bool| if recursive { " recursively" } else { "" };
+        match self {
+            Self::Change(request) => f.write_str(&v2_words::request(request)),
+            Self::Get { path, recursive, quorum } => {
+                let quorum = if *quorum { " with a quorum" } else { "" };
+                write!(f, "v2 get \"{}\"{}{quorum}", path.or_slash(), below(*recursive))
+            }
+            Self::Wait { point, from } => {
+                write!(
+                    f,
+                    "v2 wait for \"{}\"{} from index {from}",
+                    point.path.or_slash(),
+                    below(point.recursive)
+                )
+            }
+        }
+    }
+}
+
+impl Display for Outcome {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Changed(Ok(event)) | Self::Told(Ok(event)) => f.write_str(&v2_words::event(event)),
+            Self::Got { index, listing: Ok(listing) } => {
+                write!(f, "{} at index {index}", v2_words::listing(listing))
+            }
+            Self::Changed(Err(error)) | Self::Told(Err(error)) | Self::Got { listing: Err(error), .. } => {
+                write!(f, "error {error}")
+            }
+            Self::Refused(why) => write!(f, "rejected: {why}"),
+            Self::Unknown => f.write_str("outcome unknown"),
+        }
+    }
 }
 
 /// An operation from its call on.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 impl Frontend<'_> {
     pub fn invoke_v2(&mut self, client: usize, member: usize, op: OpId, call: V2Call) {
         let world = &mut *self.world;
-        world.trace.record(|recording| recording.add_any_call(member, op, format!("{call:?}").into()));
+        world.trace.record(|recording| recording.add_any_call(member, op, call.to_string().into()));
         let leaves =
             matches!(call, V2Call::Wait { .. }) || world.rng.permille(world.parameters.cancel_permille);
         let max_wait =
@@ -76,7 +76,7 @@ impl Frontend<'_> {
         operation.ended = Some((moment, outcome.clone()));
         let client = operation.client;
         let is_ok = !matches!(outcome, Outcome::Refused(_) | Outcome::Unknown);
-        world.trace.record(|recording| recording.add_any_return(op, is_ok, &format!("{outcome:?}")));
+        world.trace.record(|recording| recording.add_any_return(op, is_ok, &outcome.to_string()));
         self.resume_client(client, ActionResult::V2(outcome));
     }
 }

@@ -195,8 +195,11 @@ impl Frontend<'_> {
             // The caller has lost its permission.
             true if response.cancel_reason.starts_with("rpc error") => Delivery::Closed,
             true => {
-                let text =
-                    about!([op], "watch {op} was cancelled without a reason: {:?}", response.cancel_reason);
+                let text = about!(
+                    [op],
+                    "watch {op} was cancelled without a valid reason: \"{}\"",
+                    response.cancel_reason
+                );
                 return self.world.verdict.report(Checker::Watch, text);
             }
         };

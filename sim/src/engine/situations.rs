@@ -2,7 +2,7 @@
 //! so that a test fails if a schedule in `sim/schedules/situations` misses the situation that it is named
 //! for.
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display)]
 pub enum Situation {
     /// A message of a dead process arrives at a member with a wiped disk.
     LateMessageAtWipedMember,

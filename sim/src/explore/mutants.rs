@@ -4,6 +4,7 @@ use super::search::Search;
 use super::states::Stop;
 use crate::engine::checker::Checker::{self, CommittedIsDurable, ElectionSafety, LeaderCompleteness};
 use crate::engine::verdict::{CLEAN, VIOLATION};
+use crate::recording::words;
 use anstream::println;
 
 const EXPECTED: &[(&str, &str, Checker)] = &[
@@ -34,7 +35,12 @@ pub fn find_mutants(plant: impl Fn(&str) -> Result<String, String>) -> Result<u8
                 println!("--explore {scope}: {checker} finds {mutant}, {steps} steps, {states} states");
             }
             result => {
-                println!("--explore {scope}: {expected} does not find {mutant}: {result:?}");
+                let instead = match result {
+                    Err(Stop::Broken((checker, text))) => format!("{checker} finds: {text}"),
+                    Err(stop) => format!("the search stops: {}", words::variant(stop)),
+                    Ok(_) => "no check fails".into(),
+                };
+                println!("--explore {scope}: {expected} does not find {mutant}; {instead}");
                 code = VIOLATION;
             }
         }

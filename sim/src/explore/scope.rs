@@ -101,7 +101,7 @@ fn parse_bound(text: &str) -> Option<(usize, u8)> {
 
 fn invalid(part: &str) -> String {
     format!(
-        "{part:?} is not a valid part of a scope: use one of the scopes {}, or a list such as \
+        "\"{part}\" is not a valid part of a scope: use one of the scopes {}, or a list such as \
          elected,n2=1,writes=2 with the flags elected, learner and pre-vote, and counts up to 255 for {}",
         NAMED.map(|(name, _)| name).join(", "),
         Cost::NAMES.join(", ")

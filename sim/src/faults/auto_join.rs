@@ -17,6 +17,7 @@ use crate::faults::schedule::Schedule;
 use crate::member::event::Event;
 use crate::member::handshake::roster;
 use crate::member::members::{index_of, peer_urls};
+use crate::recording::words;
 use crate::setting::outline::Outline;
 use crate::setting::phase::Phase;
 use quorate_core::cluster::auto_join::{
@@ -191,7 +192,11 @@ impl Arrivals {
         let id = scene.members[member].id;
         let (kept, stored) = (id_to_keep(own.stored, own.damaged), own.stored.replace(id));
         if kept != stored.filter(|stored| *stored == id) {
-            let text = format!("must use one new id, but keeps {kept:?} of {stored:?}");
+            let text = format!(
+                "must use one new id, but has stored the id of {} and keeps that of {}",
+                words::name(stored),
+                words::name(kept)
+            );
             scene.verdict.blame(Checker::Membership, member, text);
         }
         let cluster = ClusterId(own.listed.iter().map(|seat| 1_u64 << *seat).sum());
@@ -245,7 +250,12 @@ impl Arrivals {
         }
         let own = self.newcomers.get_mut(&member).expect("just seen");
         let decision = own.applicant.as_mut().expect("just seen").decide(&round, now(scene));
-        scene.log(|| about!([member], "{member} applies for seat {}: {decision:?}", own.seat));
+        scene.log(|| {
+            let why = if let Decision::Wait(why) = &decision { format!(": {why}") } else { String::new() };
+            let verb =
+                if matches!(decision, Decision::Join(_)) { "join".into() } else { words::variant(&decision) };
+            about!([member], "{member} applies for seat {}, and decides to {verb}{why}", own.seat)
+        });
         let crashes = scene.phase == Phase::Chaos && scene.rng.permille(CRASH_PERMILLE);
         let delay = scene.rng.long_tail(MILLISECOND / 10, ROUND);
         match decision {
@@ -260,7 +270,14 @@ impl Arrivals {
             Decision::Wait(_) if crashes && own.damaged.is_some() => scene.start_after(member, delay),
             Decision::Wait(_) => {}
             Decision::Found | Decision::ChangeId => {
-                let text = format!("is new to a living cluster, but decides {decision:?}: {round:?}");
+                let verb =
+                    if matches!(decision, Decision::Found) { "found another" } else { "change its id" };
+                let replies =
+                    round.iter().map(|(urls, reply)| format!("seat {}: {}", urls[0], words::variant(reply)));
+                let text = format!(
+                    "is new to a living cluster, but decides to {verb} after {}",
+                    words::list(replies)
+                );
                 scene.verdict.blame(Checker::Membership, member, text);
             }
         }

@@ -10,6 +10,7 @@ use crate::member::connections::Connections;
 use crate::member::hosts::Hosts;
 use crate::member::timer::Job;
 use crate::member::world::World;
+use crate::recording::words;
 use crate::setting::phase::Phase;
 use bytes::Bytes;
 use quorate_core::cluster::admission::{AdmissionError, Channel, PeerIdentity, Roster};
@@ -108,7 +109,13 @@ impl Hosts<'_> {
     }
 
     pub fn on_rejected(&mut self, member: usize, reply: HelloReply) {
-        self.world.log(|| about!([member], "{member} is refused: {reply:?}"));
+        self.world.log(|| {
+            let why = match &reply {
+                HelloReply::Rejected(why) | HelloReply::Banned(why) => format!(": {why}"),
+                _ => String::new(),
+            };
+            about!([member], "a peer rejects the connection of {member} ({}){why}", words::variant(&reply))
+        });
         let host = &self.world.members[member];
         match reply {
             HelloReply::Removed => self.world.send_to_log_half(member, LogInput::Removed),

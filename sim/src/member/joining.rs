@@ -10,6 +10,7 @@ use crate::member::host::InitialCluster;
 use crate::member::hosts::Hosts;
 use crate::member::members::{Members, initial_cluster, peer_urls};
 use crate::member::timer::Job;
+use crate::recording::words;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::admission::Roster;
 use quorate_core::cluster::joining::{
@@ -130,7 +131,7 @@ impl Hosts<'_> {
         let answer = match answer {
             Ok(_) => self.world.members.describe(of, &roster(self.world, of)),
             Err(_) if logged.has_newcomers() => self.world.members.describe(of, &logged),
-            Err(error) => ClusterReply::Unknown(format!("{error:?}")),
+            Err(error) => ClusterReply::Unknown(words::variant(error)),
         };
         self.on_place_answer(member, of, Ok(answer));
     }
@@ -149,7 +150,10 @@ impl Hosts<'_> {
         let host = &mut self.world.members[member];
         host.joining = None;
         if place.identity != (Identity { cluster: self.world.cluster, member: host.id }) {
-            let text = format!("joins as {:?}", place.identity);
+            let text = format!(
+                "belongs to cluster {}, but joins cluster {} as n{}",
+                self.world.cluster, place.identity.cluster, place.identity.member
+            );
             return self.world.verdict.blame(Checker::Membership, member, text);
         }
         self.start(member, Some(place));

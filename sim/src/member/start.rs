@@ -14,6 +14,7 @@ use crate::member::members::{CLUSTER, founders};
 use crate::member::process::Applied;
 use crate::member::timer::Job;
 use crate::member::world::World;
+use crate::recording::words;
 use bytes::Bytes;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::cluster::joining::Place;
@@ -89,8 +90,15 @@ impl Hosts<'_> {
         let decision =
             start::decide(log.as_ref().map_or_else(|(found, _)| *found, LogFound::of), found, others);
         if !matches!(decision, Start::GoOn | Start::BeginAsNew) {
-            let log = log.as_ref().map(LogFound::of);
-            self.world.log(|| about!([member], "{member} finds state {found:?}, log {log:?}: {decision:?}"));
+            let log = log.as_ref().map_or_else(|(found, _)| *found, LogFound::of);
+            self.world.log(|| {
+                let (state, log, decision) =
+                    (words::variant(found), words::variant(log), words::variant(decision));
+                about!(
+                    [member],
+                    "{member} finds its state {state} and its log {log}, and decides to {decision}"
+                )
+            });
         }
         if let Start::Reject(refused) = decision {
             return self.on_start_refused(member, refused, &log.err().map(|(_, why)| why), &state);
@@ -140,7 +148,7 @@ impl Hosts<'_> {
         applied: Applied,
     ) {
         if let Some(tail) = &recovered.torn_tail {
-            self.world.log(|| about!([member], "{member} truncates a torn tail of its log: {tail:?}"));
+            self.world.log(|| about!([member], "{member} truncates a torn tail of its log: {tail}"));
             self.world.fault_counters.mattered(FaultClass::Torn);
         }
 
@@ -233,7 +241,11 @@ impl Hosts<'_> {
             return true;
         }
         let checker = if found == StateFound::Damaged { Checker::Health } else { Checker::StateBehindLog };
-        let text = format!("discards its state without a fault: {found:?}, {state:?}");
+        let text = format!(
+            "discards its state as {} without a fault; {}",
+            words::variant(found),
+            describe_state(state)
+        );
         self.world.verdict.blame(checker, member, text);
         false
     }
@@ -247,7 +259,11 @@ impl Hosts<'_> {
         log: &Option<String>,
         state: &Result<Option<LogId>, ReadFailed>,
     ) {
-        self.world.log(|| about!([member], "{member} does not start: {refused:?}, {log:?}, {state:?}"));
+        let (log, stored) = (log.as_deref().unwrap_or("no error"), describe_state(state));
+        self.world.log(|| {
+            let refused = words::variant(refused);
+            about!([member], "{member} does not start ({refused}); {stored}; reading its log: {log}")
+        });
         let host = &mut self.world.members[member];
         let mislaid = std::mem::take(&mut host.mislaid);
         let (was_mislaid, failed) = (mislaid.is_any(), state.as_ref().err());
@@ -260,7 +276,7 @@ impl Hosts<'_> {
                     .and_then(|of| self.world.fault_counters.note_failed_read(of.reason()))
                     .is_none()
                 {
-                    let text = format!("cannot read its state without a fault: {state:?}");
+                    let text = format!("cannot read its state without a fault; {stored}");
                     return self.world.verdict.blame(Checker::Health, member, text);
                 }
             }
@@ -278,20 +294,28 @@ impl Hosts<'_> {
                 self.world.fault_counters.mattered(FaultClass::Mislay);
             }
             StartError::LogTooShort => {
-                let text = format!("has applied {state:?}, beyond the end of its log");
+                let text = format!("cannot start, because {stored}, beyond the end of its log");
                 return self.world.verdict.blame(Checker::StateBehindLog, member, text);
             }
             StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished => {
                 if host.disk.has_rot() {
                     self.world.fault_counters.mattered(FaultClass::BitRot);
-                    return self.world.lose(member, &format!("{log:?}"));
+                    return self.world.lose(member, log);
                 }
-                let text = format!("rejects its log, although it has no flipped bit: {log:?}");
+                let text = format!("rejects its log, although it has no flipped bit: {log}");
                 return self.world.verdict.blame(Checker::DurableLogSurvives, member, text);
             }
         }
         let down = self.world.members[member].rng.long_tail(20 * MILLISECOND, SECOND);
         self.world.restart_after(member, down);
+    }
+}
+
+fn describe_state(state: &Result<Option<LogId>, ReadFailed>) -> String {
+    match state {
+        Ok(Some(applied)) => format!("its stored state is at {}", words::position(*applied)),
+        Ok(None) => "its state store is empty".into(),
+        Err(failed) => format!("its state store fails with \"{}\"", failed.reason()),
     }
 }
 
@@ -335,9 +359,9 @@ pub fn switch_to_received(world: &mut World, member: usize, recovered: &Recovere
         found => {
             let text = about!(
                 [member],
-                "the log of {member} continues from state {}, but the member has {:?}",
+                "the log of {member} continues from state {}, but the received state on its disk is {}",
                 recovered.state,
-                found.map(|found| found.0)
+                words::or_none(found.map(|found| found.0))
             );
             world.verdict.report(Checker::StateBehindLog, text);
             false

@@ -39,16 +39,22 @@ pub fn of(view: &View<MemoryStore>) -> Contents {
         items.insert(about!([id], "lease {id}"), format!("{} s{left}, keys {keys}", lease.ttl_s));
     }
     for (name, user) in auth.users() {
-        items.insert(about!([name], "user {name:?}"), format!("id {}, roles {:?}", user.id.0, user.roles));
+        let roles = words::list(user.roles.iter().map(words::quoted));
+        items.insert(about!([name], "user \"{name}\""), format!("id {}, roles {roles}", user.id.0));
     }
     for (name, permissions) in auth.roles() {
-        items.insert(about!([name], "role {name:?}"), words::list(permissions.iter().map(words::permission)));
+        items.insert(
+            about!([name], "role \"{name}\""),
+            words::list(permissions.iter().map(words::permission)),
+        );
     }
     if let Ok(root) = view.v2_get(&NodePath::default(), true, u64::MAX) {
         add_v2_nodes(&root, &mut items);
     }
     let oldest = view.v2_next_event(&WatchPoint { path: NodePath::default(), recursive: true }, &mut 1);
-    items.insert("the oldest v2 event".into(), format!("{:?}", oldest.map(|event| event.map(|e| e.index))));
+    let oldest =
+        oldest.map_or_else(|error| error.to_string(), |event| words::or_none(event.map(|of| of.index)));
+    items.insert("the oldest v2 event".into(), oldest);
     items
 }
 
@@ -57,7 +63,7 @@ fn add_v2_nodes(listing: &Listing, items: &mut Contents) {
     let expiry = node.expires.map_or_else(|| "no expiry".into(), |at| format!("expires at {} ms", at.0));
     let text = format!("created {}, modified {}, {expiry}", node.created, node.modified);
     let path = node.path.or_slash();
-    items.insert(Text::from(format!("v2 node {path:?}")).with(path.as_bytes().to_vec()), text);
+    items.insert(Text::from(format!("v2 node {}", words::quoted(path))).with(path.as_bytes().to_vec()), text);
     listing.children.iter().flatten().for_each(|child| add_v2_nodes(child, items));
 }
 

@@ -1,6 +1,6 @@
 //! Operations of clients and commands in the log, with their subjects.
 
-use super::{Kind, Lane, Recording};
+use super::{Kind, Lane, Recording, words};
 use crate::engine::subject::Subject;
 use crate::engine::text::Text;
 use quorate_checker::history::{Delivery, OpId, Outcome, Request};
@@ -39,7 +39,7 @@ impl Recording {
 
     pub fn caller(&self, caller: Caller) -> Text {
         let user = if let Caller::User(id) = caller { self.users.get(&id) } else { None };
-        user.cloned().unwrap_or_else(|| format!("{caller:?}").into())
+        user.cloned().unwrap_or_else(|| words::variant(caller).into())
     }
 
     pub fn add_return(&mut self, op: OpId, outcome: &Outcome) {

@@ -73,7 +73,13 @@ fn is_about(note: &Note, subject: &Subject) -> bool {
         note.kind,
         Anomaly | Fault { .. } | LateMessage(_) | Leadership | Milestone | Restart | Store
     );
-    let is_own = |member| note.lane == Lane::Member(member) || note.lane == Lane::Cluster;
-    (is_rare && subject.member().is_some_and(is_own))
+    (is_rare && subject.member().is_some_and(|member| concerns(note, member)))
         || note.text.subjects.iter().any(|of| of.overlaps(subject))
+}
+
+/// An event of the cluster concerns the members that it names, or else all members.
+pub(super) fn concerns(note: &Note, member: usize) -> bool {
+    let mut named = note.text.subjects.iter().filter_map(Subject::member).peekable();
+    let is_general = note.lane == Lane::Cluster && named.peek().is_none();
+    is_general || note.lane == Lane::Member(member) || named.any(|named| named == member)
 }

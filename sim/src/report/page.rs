@@ -13,6 +13,7 @@ const STYLE: &str = include_str!("page.css");
 impl Report {
     pub fn page(&self) -> String {
         let facts = self.list(self.notes(&self.selection.facts), usize::MAX);
+        let faults = self.list(self.notes(&self.selection.faults), LETTERS_MAX);
         let events = self.list(self.notes(&self.selection.events), LETTERS_MAX);
         let last = self.list(self.notes(&self.selection.last), LETTERS_MAX);
         let odds: String = self.odds.iter().map(|odds| self.chart(odds)).collect();
@@ -30,6 +31,7 @@ impl Report {
             tone = if self.checker.is_some() { "bad" } else { "good" },
             found = self.heading_of_verdict(),
             facts = section("The facts", &facts),
+            faults = section(&self.heading_of_faults(), &faults),
             events = section(self.heading_of_events(), &events),
             last = section("The last steps of the members involved", &last),
             odds = section("When did it become inevitable?", &odds),

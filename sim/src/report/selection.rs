@@ -1,6 +1,7 @@
 //! Selects the few notes of a run that explain its violation.
 
 use super::causes::{self, Cause};
+use super::mentions;
 use crate::engine::checker::Checker;
 use crate::engine::clock::Nanos;
 use crate::engine::subject::Subject;
@@ -11,6 +12,10 @@ use std::collections::{BTreeSet, HashMap};
 /// The facts are the nearest direct causes. Each accused member may add one.
 const FACTS_MAX: usize = 7;
 const FACT_DISTANCE_MAX: u64 = 3;
+/// If more members are accused, the violation is that of the whole cluster.
+const EVIDENCE_MEMBERS_MAX: usize = 2;
+/// The number of faults that are listed although they have ended, or have no duration.
+const EARLIER_FAULTS_MAX: usize = 3;
 /// The number of last steps, and of those among them that have the same member and sort.
 const LAST_MAX: usize = 20;
 const LAST_ALIKE_MAX: usize = 2;
@@ -22,6 +27,9 @@ pub(super) struct Selection {
     pub(super) moment: Nanos,
     /// The notes that contradict each other or the property.
     pub(super) facts: BTreeSet<usize>,
+    pub(super) accused: BTreeSet<Lane>,
+    /// The faults of the accused members: all that are active, and the latest others.
+    pub(super) faults: BTreeSet<usize>,
     /// The facts and their causes.
     pub(super) events: BTreeSet<usize>,
     pub(super) last: BTreeSet<usize>,
@@ -32,7 +40,8 @@ impl Selection {
         let response = wrong_response(&recording.notes, violation);
         let notes = &recording.notes[..response.map_or(recording.notes.len(), |place| place + 1)];
         let moment = response.map_or(recording.now, |place| notes[place].at);
-        let subjects = subjects(recording, violation);
+        let named = named(violation);
+        let subjects = subjects(recording, &named);
         let accused: BTreeSet<Lane> = subjects.iter().filter_map(Subject::member).map(Lane::Member).collect();
         let direct: BTreeSet<Cause> =
             subjects.iter().flat_map(|subject| causes::direct(notes, subject, &accused)).collect();
@@ -40,9 +49,11 @@ impl Selection {
         let near = direct.iter().filter(|(distance, _)| *distance <= FACT_DISTANCE_MAX).take(FACTS_MAX);
         let own =
             accused.iter().filter_map(|lane| direct.iter().find(|(_, place)| notes[*place].lane == *lane));
-        let facts: BTreeSet<usize> = near.chain(own).map(|(_, place)| *place).chain(response).collect();
+        let evidence = named.iter().flat_map(|subject| evidence(notes, subject, &accused)).chain(response);
+        let facts: BTreeSet<usize> = near.chain(own).map(|(_, place)| *place).chain(evidence).collect();
         let events = &causes::walk(notes, direct, &accused) | &facts;
-        Self { moment, facts, events, last: last_steps(notes, &accused) }
+        let (faults, last) = (faults(notes, moment, &accused), last_steps(notes, &accused));
+        Self { moment, facts, accused, faults, events, last }
     }
 
     pub(super) fn of_passed(recording: &Recording) -> Self {
@@ -54,9 +65,37 @@ impl Selection {
     }
 }
 
+/// The subjects that a check has listed or mentioned.
+fn named(violation: &Violation) -> BTreeSet<Subject> {
+    // The checks of histories list their subjects, and the indexes of the v2 API are not those of entries.
+    let is_complete = matches!(violation.checker, Checker::V2 | Checker::Linearizability | Checker::Watch);
+    let mut named = if is_complete { BTreeSet::new() } else { mentions::of(&violation.text.words) };
+    named.extend(violation.text.subjects.iter().cloned());
+    named
+}
+
+/// The last thing that each accused member did with an entry, a term or another subject, such as a sync or a vote.
+fn evidence(notes: &[Note], subject: &Subject, accused: &BTreeSet<Lane>) -> Vec<usize> {
+    let is_about = |note: &Note| note.text.subjects.iter().any(|of| of.overlaps(subject));
+    let last = |lane: &Lane| notes.iter().rposition(|note| note.lane == *lane && is_about(note));
+    let is_few = subject.member().is_none() && accused.len() <= EVIDENCE_MEMBERS_MAX;
+    accused.iter().filter(|_| is_few).filter_map(last).collect()
+}
+
+fn faults(notes: &[Note], moment: Nanos, accused: &BTreeSet<Lane>) -> BTreeSet<usize> {
+    let concerns =
+        |note| accused.iter().any(|lane| matches!(*lane, Lane::Member(of) if causes::concerns(note, of)));
+    let newest_first = notes.iter().enumerate().rev().filter_map(|(place, note)| match note.kind {
+        Kind::Fault { until } if concerns(note) => Some((place, until >= Some(moment))),
+        _ => None,
+    });
+    let (active, earlier): (Vec<_>, Vec<_>) = newest_first.partition(|(_, is_active)| *is_active);
+    active.iter().chain(earlier.iter().take(EARLIER_FAULTS_MAX)).map(|(place, _)| *place).collect()
+}
+
 /// The subjects of a violation. The step in which it was found supplies those that its check does not name.
-fn subjects(recording: &Recording, violation: &Violation) -> BTreeSet<Subject> {
-    let mut subjects: BTreeSet<Subject> = violation.text.subjects.iter().cloned().collect();
+fn subjects(recording: &Recording, named: &BTreeSet<Subject>) -> BTreeSet<Subject> {
+    let mut subjects = named.clone();
     if subjects.iter().all(|subject| subject.member().is_some()) {
         let step = recording.notes.iter().rev().take_while(|note| note.at == recording.now);
         subjects.extend(step.flat_map(|note| note.text.subjects.clone()));

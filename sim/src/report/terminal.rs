@@ -33,13 +33,16 @@ impl Report {
         let indent = |text: &String| format!("  {}\n", text.replace('\n', "\n  "));
         let facts: String =
             self.notes(&self.selection.facts).map(|note| line('>', note, usize::MAX)).collect();
+        let faults: String =
+            self.notes(&self.selection.faults).map(|note| line(' ', note, LETTERS_MAX)).collect();
         format!(
-            "{}\n{}\n{}{}{}",
+            "{}\n{}\n{}{}{}{}",
             self.title.to_uppercase(),
             self.setting,
             section("The property", &indent(&self.property)),
             section(&self.heading_of_verdict(), &indent(&self.verdict)),
-            section("The facts", &facts)
+            section("The facts", &facts),
+            section(&self.heading_of_faults(), &faults)
         )
     }
 

@@ -91,3 +91,29 @@ fn new_random_numbers_change_only_later_events() {
     assert_eq!(original.0, redrawn.0);
     assert_ne!(original.1, redrawn.1);
 }
+
+#[test]
+fn a_report_finds_the_mentioned_entry_and_the_active_fault() {
+    let (member, other) = (1_usize, 2_usize);
+    let notes = [
+        (Lane::Cluster, Kind::Fault { until: Some(9) }, Text::default().with(member)),
+        (Lane::Cluster, Kind::Fault { until: Some(9) }, Text::default().with(other)),
+        (Lane::Member(member), Kind::Replication, Text::default().with(LogIndex(7))),
+        (Lane::Member(member), Kind::Replication, Text::default().with(LogIndex(8))),
+    ];
+    let mut recording = Recording::default();
+    for (at, (lane, kind, text)) in (0..).zip(notes) {
+        recording.add(at, lane, kind, text);
+    }
+    let text = about!([member], "{member} would lose entry 7, which it has synced");
+    let selection = Selection::of(&recording, &Violation { checker: Checker::PowerCut, at: 0, text });
+    assert_eq!(Vec::from_iter(selection.facts), [0, 2]);
+    assert_eq!(Vec::from_iter(selection.faults), [0]);
+}
+
+#[test]
+fn a_variant_is_spelled_without_its_fields() {
+    use quorate_core::cluster::start::{Start, StartError};
+    assert_eq!(words::variant(Start::Reject(StartError::LogTooShort)), "reject: log too short");
+    assert_eq!(words::variant(Kind::Fault { until: None }), "fault");
+}

@@ -12,6 +12,7 @@ use crate::faults::schedule::SlowReturn;
 use crate::member::members::Members;
 use crate::member::timer::HostTimer;
 use crate::member::world::World;
+use crate::recording::words;
 use crate::setting::phase::Phase;
 use quorate_checker::history::{OpId, Outcome, Refused};
 use quorate_core::types::{LogIndex, Term};
@@ -181,7 +182,10 @@ impl LivenessChecks {
         let (member, until) = (returning.member, returning.until);
         let applied = world.members[member].process.as_ref().map(|process| process.view.applied().index);
         if applied < Some(goal) && world.now > until {
-            let text = format!("with its slow link does not catch up: it has applied {applied:?} of {goal}");
+            let applied = words::or_none(applied);
+            let text = format!(
+                "does not catch up over its slow link: it has applied {applied} of the entries through {goal}"
+            );
             world.verdict.blame(Checker::Liveness, member, text);
         }
         applied >= Some(goal)
@@ -272,7 +276,7 @@ impl LivenessChecks {
                 world.after(PROBE_PAUSE, Probe { member });
             }
             Outcome::Refused(_) | Outcome::Unknown => {
-                let text = format!("rejects a write, although all faults are healed: {outcome:?}");
+                let text = format!("rejects a write, although all faults are healed: {outcome}");
                 world.verdict.blame(Checker::Liveness, member, text);
             }
         }

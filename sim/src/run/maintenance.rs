@@ -12,6 +12,7 @@ use crate::engine::network::MEMBERS_MAX;
 use crate::engine::text::{Text, about};
 use crate::member::members::{Members, peer_urls};
 use crate::member::world::World;
+use crate::recording::words;
 use crate::setting::phase::Phase;
 use quorate_checker::history::OpId;
 use quorate_core::command::{AlarmKind, Command, Put, RequestError, prepare};
@@ -209,8 +210,7 @@ impl Maintenance {
         };
         let answer = outcome.clone().map(drop);
         if answer != expected {
-            let [answer, expected] = [answer, expected]
-                .map(|result| result.map_or_else(|error| format!("{error:?}"), |()| "success".into()));
+            let [answer, expected] = [answer, expected].map(|result| words::result(&result));
             let text = format!("was asked to {text}, and answers with {answer} instead of {expected}");
             world.verdict.blame(Checker::Maintenance, member, text);
         }

@@ -72,7 +72,9 @@ pub(super) fn on_fault(world: &World, fault: &Fault) {
             .filter(|ms| *ms > 0)
             .map(|ms| (world.now + ms * MILLISECOND).min(world.outline.chaos_end));
         let end = until.map_or_else(String::new, |until| format!(", until {}", words::seconds(until)));
-        recording.add(world.now, lane, Kind::Fault { until }, format!("fault: {}{end}", fault.describe()));
+        let mut text = fault.describe().after("fault: ");
+        text.words += &end;
+        recording.add(world.now, lane, Kind::Fault { until }, text);
     });
 }
 
@@ -283,7 +285,8 @@ impl Observer<'_> {
     fn compare_state(&mut self) {
         let view = &self.process.view;
         for (name, user) in view.auth().users() {
-            let text = Text::from(format!("user {name:?} (id {})", user.id.0)).because_of([name.to_owned()]);
+            let text =
+                Text::from(format!("user \"{name}\" (id {})", user.id.0)).because_of([name.to_owned()]);
             self.recording.users.insert(user.id, text.because_of(user.roles.clone()));
         }
         if self.recording.contents.len() > CONTENTS_MAX {
@@ -430,7 +433,8 @@ impl Observer<'_> {
     }
 
     fn on_answer(&mut self, local_id: LocalRequestId, error: Option<&impl std::fmt::Debug>) {
-        let error = error.map_or_else(String::new, |error| format!(" with the error {error:?}"));
+        let error =
+            error.map_or_else(String::new, |error| format!(" with the error \"{}\"", words::variant(error)));
         self.note_request(local_id, "answers", &error);
     }
 

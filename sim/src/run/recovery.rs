@@ -39,6 +39,7 @@ use crate::member::members::{index_of, peer_urls};
 use crate::member::start::{open_machine, read_log, switch_to_received};
 use crate::member::world::World;
 use crate::recording::trace::SharedTraceLog;
+use crate::recording::words;
 use crate::recording::words::names;
 use crate::run::simulation::Simulation;
 use crate::setting::parameters::Parameters;
@@ -46,6 +47,7 @@ use quorate_checker::history::{OpId, Record};
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::cluster::lineage::of_data;
 use quorate_core::cluster::start::{LogFound, StateFound, newest_members, newest_urls};
+use quorate_core::cluster::survivors::Choice;
 use quorate_core::cluster::survivors::{
     AloneError, ChoiceError, Objection, Survivor, choose, continue_alone, is_usable, needs_state,
 };
@@ -160,7 +162,7 @@ impl Remains {
             spared.iter().filter_map(|member| Self::survey(&mut sim.world, *member)).collect();
         let survivors: Vec<Survivor> = found.iter().map(|found| found.survivor.clone()).collect();
         let choice = choose(&survivors, &BTreeMap::new(), None);
-        sim.world.log(|| format!("the operator's choice among {survivors:?}: {choice:?}"));
+        sim.world.log(|| describe_choice(&survivors, &choice));
         let is_accepted =
             |reason: &Objection| matches!(reason, Objection::Learner | Objection::Repairable(_));
         let position = match choice {
@@ -399,4 +401,19 @@ fn check_choice(facts: &Facts, found: &[Found], position: usize) -> Result<(), T
         [chosen, end],
         "{chosen} continues with the committed entries up to {kept}, but n{other} has them up to {end}"
     ))
+}
+
+fn describe_choice(survivors: &[Survivor], choice: &Result<Choice, ChoiceError>) -> String {
+    let survivor = |of: &Survivor| {
+        let damage = if of.is_damaged { ", damaged" } else { "" };
+        format!("n{} (log up to {}{damage})", of.member, words::position(of.log_end))
+    };
+    let all = words::list(survivors.iter().map(survivor));
+    match choice {
+        Ok(Choice { position, objections, .. }) => {
+            let objections: String = objections.iter().map(|objection| format!("; {objection}")).collect();
+            format!("the recovery chooses n{} among {all}{objections}", survivors[*position].member)
+        }
+        Err(error) => format!("the recovery chooses no member among {all}: {error}"),
+    }
 }

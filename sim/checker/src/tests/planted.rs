@@ -278,7 +278,7 @@ fn a_stale_read_is_found_with_its_operations_and_revision() {
     script.read_from(get("a"), 2);
     let text = script.breaks(Property::RealTime).to_string();
     for part in [
-        "RealTime violated at revision 2",
+        "the order in real time is violated at revision 2",
         "operation 4 of client 1",
         "another operation had already returned revision 4: operation 3",
     ] {

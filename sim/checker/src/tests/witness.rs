@@ -168,7 +168,7 @@ fn a_violation_names_its_place_and_shows_the_log_around_it() {
     script.log.swap(3, 4);
     let text = script.breaks_with_log(Property::Response).to_string();
     let parts = [
-        "Response violated at revision 6",
+        "the sequential model is violated at revision 6",
         "operation 5 of client 1",
         "> entry 4: operation 5",
         "  entry 3: operation 3",

@@ -3,6 +3,7 @@
 
 use super::{CheckResult, Facts};
 use crate::engine::text::about;
+use crate::recording::words;
 use quorate_core::consensus::Configuration;
 use quorate_core::types::{LogId, LogIndex, MemberId, RequestId, Term};
 
@@ -38,7 +39,9 @@ pub(super) fn in_force(facts: &Facts, member: usize, used: &Configuration) -> Ch
     match newest_first.find(|((index, term), _)| log.at(*index).is_some_and(|(own, _)| own == *term)) {
         Some(((index, _), (_, logged))) if logged != used => Err(about!(
             [member],
-            "{member} uses {used:?}, but the last change in its log, at {index}, has {logged:?}"
+            "{member} uses {}, but the last change in its log, entry {index}, has {}",
+            describe(used),
+            describe(logged)
         )
         .with(LogIndex(*index))),
         _ => Ok(()),
@@ -58,8 +61,15 @@ pub(super) fn published(facts: &Facts, member: usize, applied: LogId, shown: &Co
     match facts.configurations_below(applied.index.0 + 1).next() {
         Some((index, (_, logged))) if logged != shown => Err(about!(
             [member, index],
-            "{member} has applied {applied} and shows {shown:?}, but entry {index} has {logged:?}"
+            "{member} has applied {applied} and shows {}, but entry {index} has {}",
+            describe(shown),
+            describe(logged)
         )),
         _ => Ok(()),
     }
+}
+
+fn describe(configuration: &Configuration) -> String {
+    let urls = configuration.peer_urls.iter().map(|(id, urls)| format!("n{id} at {}", urls.join(" ")));
+    format!("{} {}", words::configuration(configuration), words::list(urls))
 }

@@ -2,6 +2,7 @@
 
 use super::event::LogStep;
 use crate::checks::ensure::ensure;
+use crate::recording::words;
 use quorate_core::consensus::{Entry, Settings};
 use quorate_core::member::LogHalf;
 use quorate_core::types::{LogIndex, Monotonic};
@@ -35,7 +36,11 @@ impl Backlog {
     pub fn on_end(&self, log: &LogHalf, raft: &Settings) -> Result<(), String> {
         for (at, (name, count)) in self.empty_at.iter().zip(log.backlog()) {
             let busy = self.now.since(*at);
-            ensure!(busy <= BUSY_MAX, "is idle, but counts {count} {name}, and has had some for {busy:?}");
+            ensure!(
+                busy <= BUSY_MAX,
+                "is idle, but counts {count} {name}, and has had some for {}",
+                words::duration(busy)
+            );
         }
         let (status, limit) = (log.consensus().status(), raft.limits.tail_bytes);
         let unneeded = (1..=status.applied.min(status.durable).0).rev();

@@ -4,6 +4,7 @@
 use super::event::LogStep;
 use crate::checks::ensure::ensure;
 use crate::checks::invariants::is_quorum;
+use crate::recording::words;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
 use quorate_core::member::{LogEffect, MemberEvent};
 use quorate_core::types::{MemberId, Monotonic, Term};
@@ -55,14 +56,30 @@ impl Elections {
         let has_won = |grants: &BTreeSet<(Term, MemberId)>| {
             is_quorum(members, |id| id == step.raft.member || grants.contains(&(term, id)))
         };
+        let tally = |grants: &BTreeSet<(Term, MemberId)>| {
+            let granted = grants.iter().filter(|(of, _)| *of == term).map(|(_, id)| words::index(*id));
+            format!(
+                "besides its own, it has those of {} among the {}",
+                words::names(granted),
+                words::configuration(members)
+            )
+        };
         if begins_campaign(step) {
             let is_transfer =
                 step.received().is_some_and(|got| got.message == Message::Raft(RaftMessage::TimeoutNow));
             let may_campaign = is_transfer || !step.raft.pre_vote || has_won(&self.pre_votes);
-            ensure!(may_campaign, "campaigns in term {term} without the pre-votes of {members:?}");
+            ensure!(
+                may_campaign,
+                "campaigns in term {term} without a quorum of pre-votes: {}",
+                tally(&self.pre_votes)
+            );
         }
         if step.after.leads && !step.before.leads {
-            ensure!(has_won(&self.votes), "leads term {term} without the votes of a quorum of {members:?}");
+            ensure!(
+                has_won(&self.votes),
+                "leads term {term} without a quorum of votes: {}",
+                tally(&self.votes)
+            );
         }
         for envelope in step.sent() {
             if let Message::Raft(RaftMessage::PreVote { end }) = envelope.message {
@@ -72,6 +89,10 @@ impl Elections {
         }
         Ok(())
     }
+}
+
+const fn standing(has_leader: bool) -> &'static str {
+    if has_leader { "it has a live leader" } else { "it has no live leader" }
 }
 
 fn begins_campaign(step: &LogStep) -> bool {
@@ -89,7 +110,7 @@ fn check_term(step: &LogStep, has_leader: bool) -> Result<(), String> {
     ensure!(step.accepted().filter(is_binding).is_none_or(|got| got.term <= term), "ignores a higher term");
     let is_adopted = step.received().filter(is_binding).is_some_and(|got| got.term == term);
     let has_reason = term == step.before.term || is_adopted || begins_campaign(step);
-    ensure!(has_reason, "enters term {term} without a reason; live leader: {has_leader}");
+    ensure!(has_reason, "enters term {term} without a reason; {}", standing(has_leader));
     let announces = |effect: &LogEffect| matches!(effect, LogEffect::Event(MemberEvent::RoleChanged { .. }));
     let is_silent = step.changes_term_or_leader() && !step.effects.iter().any(announces);
     ensure!(!is_silent, "does not announce its new term or leader");
@@ -109,7 +130,15 @@ fn check_vote(step: &LogStep) -> Result<(), String> {
     };
     let (vote, expected) = (after.vote, vote_after(step.accepted()));
     let is_right = vote == expected || vote == vote_after(step.received()) || begins_campaign(step);
-    ensure!(is_right, "has the vote {vote:?} instead of {expected:?}");
+    ensure!(
+        is_right,
+        "votes for {} instead of {}; its earlier vote in term {} was for {}, and its log ends at {}",
+        words::name(vote),
+        words::name(expected),
+        after.term,
+        words::name(kept),
+        words::position(before.last)
+    );
     Ok(())
 }
 
@@ -120,7 +149,7 @@ fn check_pre_vote(step: &LogStep, has_leader: bool) -> Result<(), String> {
         let grant = Message::Raft(RaftMessage::PreVoteReply { granted: true });
         let grants = step.sent().any(|sent| sent.message == grant && sent.term == *term);
         let verb = if grants { "grants" } else { "rejects" };
-        ensure!(grants == is_due, "wrongly {verb} a pre-vote; live leader: {has_leader}");
+        ensure!(grants == is_due, "wrongly {verb} a pre-vote; {}", standing(has_leader));
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! One step of a half, as the checks receive it.
 
 use crate::member::event::Position;
+use crate::recording::words;
 use quorate_core::consensus::{Configuration, Envelope, Message, RaftMessage, Settings};
 use quorate_core::member::{
     LogEffect, LogHalf, LogInput, MemberEvent, MemberSettings, StateEffect, StateHalf, StoreDone, ToStateHalf,
@@ -108,7 +109,8 @@ impl LogStep<'_> {
 impl fmt::Display for LogStep<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Position { term, last, durable, commit, .. } = self.before;
-        write!(f, "before this step: term {term}, last {last}, durable {durable}, commit {commit}")?;
-        self.input.map_or(Ok(()), |input| write!(f, "; input: {input}"))
+        let last = words::position(last);
+        write!(f, "Before this step: term {term}, log up to {last}, synced {durable}, committed {commit}")?;
+        self.input.map_or(Ok(()), |input| write!(f, "\nThe input of this step: {input}"))
     }
 }

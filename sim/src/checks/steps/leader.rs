@@ -3,6 +3,7 @@
 use super::event::LogStep;
 use crate::checks::ensure::ensure;
 use crate::checks::invariants::is_quorum;
+use crate::recording::words;
 use quorate_core::consensus::{Configuration, Entry, Envelope, Message, RaftMessage, SnapshotMessage};
 use quorate_core::member::{LogEffect, LogInput, ToStateHalf, WalDone};
 use quorate_core::types::{LogIndex, MemberId, Monotonic};
@@ -144,12 +145,16 @@ impl Leader {
         let matched = |id: MemberId| self.matched(id, step);
         let is_durable = |index: LogIndex, on: &Configuration| is_quorum(on, |id| matched(id) >= index);
         let copies =
-            || members.members().into_iter().map(|id| (id.0, matched(id).0)).collect::<BTreeMap<_, _>>();
+            || words::list(members.members().into_iter().map(|id| format!("n{id} through {}", matched(id))));
         // A member that has lost its state names an entry that it knows to be committed.
         let is_named =
             |got: &Envelope| matches!(got.message, Message::Snapshot(SnapshotMessage::Lost { .. }));
         if commit > step.before.commit && !step.received().is_some_and(is_named) {
-            ensure!(commit >= self.term_start, "commits entry {commit} of an earlier term by counting");
+            ensure!(
+                commit >= self.term_start,
+                "commits entry {commit} of an earlier term by counting; its own term begins with entry {}",
+                self.term_start
+            );
             // New voters start only after the previous ones have committed their addition.
             let is_addition = self.change.as_ref().is_some_and(|(index, before)| {
                 let all_stay = before.voters.union(&before.outgoing).all(|id| members.is_voter(*id));
@@ -157,13 +162,14 @@ impl Leader {
             });
             ensure!(
                 is_addition || is_durable(commit, members),
-                "commits entry {commit} without a quorum of {members:?}; acknowledged: {:?}",
+                "commits entry {commit} without a quorum of the {}; acknowledged: {}",
+                words::configuration(members),
                 copies()
             );
         }
         if step.input.is_none() && commit < step.after.last.index {
             let next = commit.next().max(self.term_start);
-            ensure!(!is_durable(next, members), "does not commit entry {next}; acknowledged: {:?}", copies());
+            ensure!(!is_durable(next, members), "does not commit entry {next}; acknowledged: {}", copies());
         }
         Ok(())
     }
@@ -178,7 +184,11 @@ impl Leader {
         let silence_max = step.raft.heartbeat_interval * 2;
         if step.input.is_none() {
             let sleep = step.log.deadline().since(step.now);
-            ensure!(self.peers.is_empty() || sleep <= silence_max, "plans no heartbeat for {sleep:?}");
+            ensure!(
+                self.peers.is_empty() || sleep <= silence_max,
+                "plans no heartbeat for {}",
+                words::duration(sleep)
+            );
         }
         // A paused process can act only once its timer has woken it.
         if step.wakes() {
@@ -221,7 +231,11 @@ impl Leader {
         let peer = self.peers.get_mut(&to).ok_or_else(|| format!("sends a snapshot to the removed n{to}"))?;
         peer.restart();
         let needs = peer.matched == LogIndex(0) || peer.matched.next() < first;
-        ensure!(needs, "sends a snapshot to n{to}, although entries from {first} on suffice: {peer:?}");
+        ensure!(
+            needs,
+            "sends a snapshot to n{to}, which has acknowledged entry {}, although it has the entries from {first} on",
+            peer.matched
+        );
         Ok(())
     }
 }

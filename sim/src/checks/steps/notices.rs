@@ -35,7 +35,11 @@ impl Notices {
                 let is_due = is_removed && !step.after.leads && !self.has_stopped;
                 let stops = step.effects.contains(&LogEffect::Event(MemberEvent::Removed));
                 self.has_stopped |= stops;
-                ensure!(stops == is_due, "reports its removal: {stops}, but that is due: {is_due}");
+                ensure!(
+                    stops == is_due,
+                    "{} its removal",
+                    if stops { "wrongly reports" } else { "does not report" }
+                );
             }
             _ => {}
         }

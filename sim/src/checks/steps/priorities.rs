@@ -3,6 +3,7 @@
 
 use super::event::LogStep;
 use crate::checks::ensure::ensure;
+use crate::recording::words;
 use quorate_core::consensus::{Message, RaftMessage};
 use quorate_core::member::{LogEffect, MemberEvent};
 use quorate_core::types::{MemberId, Monotonic};
@@ -28,7 +29,11 @@ impl Priorities {
                 return Err(format!("yields to n{to}, which reports no higher priority"));
             };
             let waited = step.now.since(*since);
-            ensure!(waited >= step.raft.election_timeout, "yields to n{to} after only {waited:?}");
+            ensure!(
+                waited >= step.raft.election_timeout,
+                "yields to n{to} only {} after it has reported a higher priority",
+                words::duration(waited)
+            );
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use super::event::LogStep;
 use crate::checks::ensure::ensure;
+use crate::recording::words;
 use quorate_core::command::{RequestError, limit::Limit};
 use quorate_core::consensus::{Entry, ForwardError, ForwardMessage, Message, Payload, Proposal};
 use quorate_core::member::LogEffect;
@@ -100,7 +101,11 @@ fn check_limits(step: &LogStep) -> Result<(), String> {
             }
             _ => true,
         };
-        ensure!(is_reached, "rejects {local_id}, although the limit {limit:?} is not reached");
+        ensure!(
+            is_reached,
+            "rejects request {local_id}, although its limit of {} is not reached",
+            words::variant(limit)
+        );
     }
     Ok(())
 }

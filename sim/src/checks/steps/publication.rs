@@ -4,6 +4,7 @@
 use super::event::StateStep;
 use super::requests::DEADLINE_SLACK;
 use crate::checks::ensure::ensure;
+use crate::recording::words;
 use quorate_core::command::RequestError;
 use quorate_core::member::{LocalRequestId, StateEffect, ToLogHalf, ToStateHalf};
 use quorate_core::types::{LogIndex, Monotonic, RequestId};
@@ -18,7 +19,8 @@ pub(super) struct Publication {
     awaited: LogIndex,
 }
 
-#[derive(Debug)]
+#[derive(Debug, derive_more::Display)]
+#[display("a {} that needs entry {index}", if *is_read { "read" } else { "write" })]
 struct Waiting {
     index: LogIndex,
     deadline: Monotonic,
@@ -56,10 +58,10 @@ impl Publication {
                         Err(RequestError::Diverged) => request.is_read,
                         _ => request.index <= published,
                     };
-                    let reply = reply.as_ref().map(|_| ());
                     ensure!(
                         is_true,
-                        "has published entry {published}, but answers {request:?} with {reply:?}"
+                        "has published entry {published}, but answers {request} with {}",
+                        words::result(reply)
                     );
                 }
                 _ => {}
@@ -96,11 +98,15 @@ impl Publication {
         for request in self.waiting.values() {
             ensure!(
                 request.index > published,
-                "has published entry {published}, but does not answer {request:?}"
+                "has published entry {published}, but does not answer {request}"
             );
-            ensure!(wakes <= request.deadline + DEADLINE_SLACK, "sleeps until {wakes:?} despite {request:?}");
+            ensure!(
+                wakes <= request.deadline + DEADLINE_SLACK,
+                "sleeps until {} after the deadline of {request}",
+                words::duration(wakes.since(request.deadline))
+            );
             let is_rejected = request.is_read && step.state.view().check_not_diverged().is_err();
-            ensure!(!is_rejected, "has a diverged state, but does not reject {request:?}");
+            ensure!(!is_rejected, "has a diverged state, but does not reject {request}");
         }
         ensure!(
             !(reported.next()..=published).contains(&awaited),

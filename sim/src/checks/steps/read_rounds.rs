@@ -9,9 +9,11 @@ use quorate_core::member::{Body, LocalRequestId, LogEffect, LogInput, Request, T
 use quorate_core::types::{LogIndex, ReadId};
 use std::collections::BTreeMap;
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display)]
 enum Read {
+    #[display("read {_0}")]
     Own(LocalRequestId),
+    #[display("the forwarded read {_0}")]
     Forwarded(ReadId),
 }
 
@@ -81,8 +83,12 @@ impl ReadRounds {
 
     fn check(&self, read: Read, index: LogIndex) -> Result<(), String> {
         let Some(&(round, needed)) = self.needs.get(&read) else { return Ok(()) };
-        ensure!(self.confirmed >= round, "confirms {read:?} before a quorum has responded to round {round}");
-        ensure!(index >= needed, "confirms {read:?} at entry {index}, but the read must see entry {needed}");
+        ensure!(
+            self.confirmed >= round,
+            "confirms {read} before a quorum has responded to round {round}; the newest such round is {}",
+            self.confirmed
+        );
+        ensure!(index >= needed, "confirms {read} at entry {index}, but the read must see entry {needed}");
         Ok(())
     }
 }

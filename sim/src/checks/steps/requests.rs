@@ -2,6 +2,7 @@
 
 use super::event::LogStep;
 use crate::checks::ensure::ensure;
+use crate::recording::words;
 use quorate_core::command::RequestError;
 use quorate_core::member::{Body, LocalRequestId, LogEffect, LogInput, MemberReply, ToLogHalf, ToStateHalf};
 use quorate_core::types::{MemberId, Monotonic, Term};
@@ -46,8 +47,13 @@ impl Requests {
                     let Some(request) = self.waiting.remove(local_id) else { continue };
                     ensure!(
                         self.is_true(step, &request, reply),
-                        "answers {local_id} with {reply:?} without a reason at {:?}: {request:?}",
-                        step.now
+                        "answers request {local_id} with {} without a reason: it arrived {} ago in term {}, its \
+                         deadline is in {}, and the leader is {}",
+                        words::result(reply),
+                        words::duration(step.now.since(request.arrived)),
+                        request.term,
+                        words::duration(request.deadline.since(step.now)),
+                        words::name(step.after.leader)
                     );
                 }
                 LogEffect::State(ToStateHalf::Serve { local_id, .. }) => drop(self.waiting.remove(local_id)),
@@ -74,7 +80,8 @@ impl Requests {
                     ensure!(!is_done, "does not answer {local_id}, although the leadership has moved");
                     ensure!(
                         wakes <= request.deadline + DEADLINE_SLACK,
-                        "sleeps until {wakes:?}, beyond the deadline of {local_id}: {request:?}"
+                        "sleeps until {} after the deadline of request {local_id}",
+                        words::duration(wakes.since(request.deadline))
                     );
                 }
             }

@@ -3,6 +3,7 @@
 
 use super::event::LogStep;
 use crate::checks::ensure::ensure;
+use crate::recording::words;
 use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
 use quorate_core::member::{LogEffect, LogInput, WalDone, WalWork};
 use quorate_core::types::{MemberId, Monotonic, WriteNumber};
@@ -63,7 +64,12 @@ impl Responses {
                     let waited = step.now.since(*since);
                     let may_wait =
                         waited <= step.raft.heartbeat_interval || (writes && *kind == Response::Appended);
-                    ensure!(may_wait, "lets n{peer} wait {waited:?} for the response {kind:?}");
+                    ensure!(
+                        may_wait,
+                        "lets n{peer} wait {} for the response \"{}\"",
+                        words::duration(waited),
+                        words::variant(kind)
+                    );
                 }
             }
             _ => {}

@@ -3,6 +3,7 @@
 
 use super::event::StateStep;
 use crate::checks::ensure::ensure;
+use crate::recording::words;
 use quorate_core::consensus::SnapshotMessage;
 use quorate_core::member::{Rows, SnapshotEvent, StateEffect, StoreDone, StoreWork, ToLogHalf, ToStateHalf};
 use quorate_core::storage::Position;
@@ -66,9 +67,17 @@ impl Snapshots {
             ensure!(of.snapshot.map(over).as_ref() != step.message, "keeps a needless snapshot for n{to}");
         }
         let lacking = self.awaited.iter().find(|to| !self.offered.contains_key(*to));
-        ensure!(lacking.is_none(), "sends no snapshot to {lacking:?}, but its log half waits for one");
+        ensure!(
+            lacking.is_none(),
+            "sends no snapshot to {}, but its log half waits for one",
+            words::name(lacking.copied())
+        );
         let is_allowed = self.offered.is_empty() || step.state.view().check_not_diverged().is_ok();
-        ensure!(is_allowed, "sends its diverged state to {:?}", self.offered.keys());
+        ensure!(
+            is_allowed,
+            "sends its diverged state to {}",
+            words::names(self.offered.keys().copied().map(words::index))
+        );
         self.receiver.on_step(step)
     }
 
@@ -89,7 +98,11 @@ impl Snapshots {
             }
             SnapshotMessage::Chunk { snapshot, run, chunk } => {
                 let of = self.transfer(to, *snapshot);
-                ensure!(of.run == Some(*run), "sends n{to} a chunk without a request: {of:?}");
+                ensure!(
+                    of.run == Some(*run),
+                    "sends n{to} a chunk for request {run}, but its last request is {}",
+                    words::or_none(of.run)
+                );
                 let bytes = chunk.body.len();
                 let sent = SnapshotEvent::SentChunk { to, bytes };
                 if !step.effects.iter().any(|of| matches!(of, StateEffect::Snapshot(of) if *of == sent)) {
@@ -98,10 +111,18 @@ impl Snapshots {
                 let read = Rows::decode(chunk)?;
                 of.window.push_back((read.through(), bytes));
                 let open: usize = of.window.iter().map(|chunk| chunk.1).sum();
-                ensure!(open <= limits.window_bytes.max(bytes), "sends {open} bytes despite {limits:?}");
+                ensure!(
+                    open <= limits.window_bytes.max(bytes),
+                    "sends n{to} {open} unconfirmed bytes in a window of {}",
+                    limits.window_bytes
+                );
                 // The last row may exceed the limit.
                 let bytes: usize = read.rows.iter().rev().skip(1).map(|row| row.1.len() + row.2.len()).sum();
-                ensure!(bytes < limits.chunk_bytes, "adds a row to {bytes} bytes despite {limits:?}");
+                ensure!(
+                    bytes < limits.chunk_bytes,
+                    "adds a row to a chunk of {bytes} bytes, but the limit is {}",
+                    limits.chunk_bytes
+                );
             }
             _ => {}
         }
