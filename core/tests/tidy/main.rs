@@ -4,6 +4,7 @@
 mod documents;
 mod packages;
 mod plain_english;
+mod reports;
 mod sources;
 
 use std::{
