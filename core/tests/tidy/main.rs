@@ -5,6 +5,7 @@ mod documents;
 mod packages;
 mod plain_english;
 mod reports;
+mod rooms;
 mod sources;
 
 use std::{
