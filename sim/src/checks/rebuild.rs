@@ -146,7 +146,9 @@ fn check_counters(state: &State, kvs: &[EncodedKeyValue]) -> Result<(), String> 
     found.sort();
     listed.sort();
     let describe = |keys: &[(LeaseId, Bytes)]| {
-        words::list(keys.iter().map(|(id, key)| format!("{} of lease {id}", words::quoted(key))))
+        words::list(keys.iter().map(|(id, key)| {
+            format!("{} of lease {id}", words::shorten(&words::quoted(key), words::VALUE_LETTERS_MAX))
+        }))
     };
     ensure!(
         listed == found,

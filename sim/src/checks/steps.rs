@@ -145,7 +145,7 @@ impl StepChecks {
         let member = self.member;
         let note = |checker: Checker, result: Result<(), String>| {
             if let Err(text) = result {
-                let text = about!([member], "{member} {text}\n{step}").with(step.after.term);
+                let text = about!([member], "{member} {text}.\n{step}").with(step.after.term);
                 let text = if checker == Checker::Elections { text } else { text.with(step.after.commit) };
                 verdict.report(checker, text.with_all(step.received().map(|envelope| envelope.from)));
             }

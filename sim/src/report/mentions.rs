@@ -10,7 +10,8 @@ const MEMBERS_MAX: usize = 2;
 /// The members, entries, terms, revisions and leases in the first line.
 pub(super) fn of(text: &str) -> BTreeSet<Subject> {
     let line = text.lines().next().unwrap_or_default();
-    let words: Vec<&str> = line.split(' ').map(|word| word.trim_matches([',', ';', ':', '(', ')'])).collect();
+    let words: Vec<&str> =
+        line.split(' ').map(|word| word.trim_matches([',', ';', ':', '(', ')', '[', ']', '.'])).collect();
     let member = |word: &&str| Some(MemberId(u64::from_str_radix(word.strip_prefix('n')?, 16).ok()?).into());
     let mut subjects: BTreeSet<Subject> = words.iter().filter_map(member).collect();
     if subjects.len() > MEMBERS_MAX {

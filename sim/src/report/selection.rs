@@ -14,8 +14,8 @@ const FACTS_MAX: usize = 7;
 const FACT_DISTANCE_MAX: u64 = 3;
 /// If more members are accused, the violation is that of the whole cluster.
 const EVIDENCE_MEMBERS_MAX: usize = 2;
-/// The number of faults that are listed although they have ended, or have no duration.
-const EARLIER_FAULTS_MAX: usize = 3;
+/// The number of faults that are listed although they are not active: of the cluster, and of the accused members.
+const EARLIER_FAULTS_MAX: usize = 2;
 /// The number of last steps, and of those among them that have the same member and sort.
 const LAST_MAX: usize = 20;
 const LAST_ALIKE_MAX: usize = 2;
@@ -46,7 +46,16 @@ impl Selection {
         let direct: BTreeSet<Cause> =
             subjects.iter().flat_map(|subject| causes::direct(notes, subject, &accused)).collect();
 
-        let near = direct.iter().filter(|(distance, _)| *distance <= FACT_DISTANCE_MAX).take(FACTS_MAX);
+        // A slow network delays many messages, but only one of them for each member is a fact.
+        let mut has_late = BTreeSet::new();
+        let is_new = |(_, place): &&Cause| {
+            !matches!(notes[*place].kind, Kind::LateMessage(_)) || has_late.insert(notes[*place].lane)
+        };
+        let near = direct
+            .iter()
+            .filter(|(distance, _)| *distance <= FACT_DISTANCE_MAX)
+            .filter(is_new)
+            .take(FACTS_MAX);
         let own =
             accused.iter().filter_map(|lane| direct.iter().find(|(_, place)| notes[*place].lane == *lane));
         let evidence = named.iter().flat_map(|subject| evidence(notes, subject, &accused)).chain(response);
@@ -74,23 +83,38 @@ fn named(violation: &Violation) -> BTreeSet<Subject> {
     named
 }
 
-/// The last thing that each accused member did with an entry, a term or another subject, such as a sync or a vote.
+/// The first and the last thing that each accused member did with a subject, such as two votes in a term.
 fn evidence(notes: &[Note], subject: &Subject, accused: &BTreeSet<Lane>) -> Vec<usize> {
-    let is_about = |note: &Note| note.text.subjects.iter().any(|of| of.overlaps(subject));
-    let last = |lane: &Lane| notes.iter().rposition(|note| note.lane == *lane && is_about(note));
-    let is_few = subject.member().is_none() && accused.len() <= EVIDENCE_MEMBERS_MAX;
-    accused.iter().filter(|_| is_few).filter_map(last).collect()
+    if subject.member().is_some() || accused.len() > EVIDENCE_MEMBERS_MAX {
+        return Vec::new();
+    }
+    let ends = |lane: &Lane| {
+        let is_deed = |note: &Note| {
+            note.lane == *lane
+                && !matches!(note.kind, Kind::LateMessage(_) | Kind::Role)
+                && note.text.subjects.iter().any(|of| of.overlaps(subject))
+        };
+        [notes.iter().position(is_deed), notes.iter().rposition(is_deed)]
+    };
+    accused.iter().flat_map(ends).flatten().collect()
 }
 
 fn faults(notes: &[Note], moment: Nanos, accused: &BTreeSet<Lane>) -> BTreeSet<usize> {
-    let concerns =
-        |note| accused.iter().any(|lane| matches!(*lane, Lane::Member(of) if causes::concerns(note, of)));
-    let newest_first = notes.iter().enumerate().rev().filter_map(|(place, note)| match note.kind {
-        Kind::Fault { until } if concerns(note) => Some((place, until >= Some(moment))),
-        _ => None,
-    });
-    let (active, earlier): (Vec<_>, Vec<_>) = newest_first.partition(|(_, is_active)| *is_active);
-    active.iter().chain(earlier.iter().take(EARLIER_FAULTS_MAX)).map(|(place, _)| *place).collect()
+    // Counted apart, so that faults of the whole cluster do not hide the damage of a member.
+    let mut earlier = HashMap::new();
+    let is_shown = |place: &usize| {
+        let note = &notes[*place];
+        let Kind::Fault { until } = note.kind else { return false };
+        if !accused.iter().any(|lane| matches!(*lane, Lane::Member(member) if causes::concerns(note, member)))
+        {
+            return false;
+        }
+        let is_active = until >= Some(moment);
+        let count: &mut usize = earlier.entry(note.lane == Lane::Cluster).or_default();
+        *count += usize::from(!is_active);
+        is_active || *count <= EARLIER_FAULTS_MAX
+    };
+    (0..notes.len()).rev().filter(is_shown).collect()
 }
 
 /// The subjects of a violation. The step in which it was found supplies those that its check does not name.

@@ -10,5 +10,8 @@ pub(super) fn check(member: usize, status: &RaftStatus) -> CheckResult {
         return Ok(());
     }
     let RaftStatus { applied, committed, .. } = *status;
-    Err(about!([member, applied], "{member} applied {applied} but has committed only {committed}"))
+    Err(about!(
+        [member, applied],
+        "{member} has applied entry {applied}, but has committed only entry {committed}"
+    ))
 }

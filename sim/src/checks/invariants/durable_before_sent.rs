@@ -44,7 +44,10 @@ pub(super) fn check(facts: &mut Facts, member: usize, reported: WriteNumber, sen
     }
     let durable = mirror.durable_end();
     if durable < matched {
-        return wrong(Checker::CommittedIsDurable, format!("its log is durable only through {durable}"));
+        return wrong(
+            Checker::CommittedIsDurable,
+            format!("its log is durable only through entry {durable}"),
+        );
     }
     let leader = facts.leaders.get(&sent.term).map(|leader| &facts.members[*leader]);
     let theirs = leader.filter(|log| log.hard_state.term == sent.term).and_then(|log| log.at(matched.0));

@@ -11,7 +11,8 @@ pub(super) fn check(facts: &Facts, leader: usize, term: Term) -> CheckResult {
     ensure!(
         facts.members[leader].at(entry.0) == facts.committed[..in_lower_terms].last().copied(),
         [leader, term, entry],
-        "{leader} was elected in term {term} without entry {entry}, which was committed before"
+        "{leader} was elected in term {term} without entry {entry}, which was committed in term {}",
+        facts.committed_in[in_lower_terms - 1]
     );
     Ok(())
 }

@@ -10,7 +10,7 @@ pub(super) fn check(member: usize, op: OpId, committed: LogIndex, applied: LogIn
     ensure!(
         committed <= applied,
         [member, op, committed],
-        "{member} answers read {op} from entry {applied}, but {committed} was committed when it arrived"
+        "{member} answers read {op} from entry {applied}, but entry {committed} was committed before the read"
     );
     Ok(())
 }

@@ -29,7 +29,7 @@ pub(super) fn follows_write(
     ensure!(
         after <= reported,
         [member, applied],
-        "{member} stores its state at {applied} before write {after} is durable; durable is {reported}"
+        "{member} stores its state at {applied} ahead of write {after} of its log, but has synced only write {reported}"
     );
     Ok(())
 }

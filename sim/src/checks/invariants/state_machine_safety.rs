@@ -39,7 +39,10 @@ pub(super) fn advance(facts: &mut Facts, member: usize, status: &RaftStatus, log
         if let Some(Payload::Command { request, .. }) = log.entry(LogIndex(index)).map(|entry| &entry.payload)
             && let Some(first) = facts.requests.insert(*request, index)
         {
-            return Err(about!([request], "request {request} was committed twice, at {first} and {index}"));
+            return Err(about!(
+                [request],
+                "request {request} was committed twice, as entry {first} and entry {index}"
+            ));
         }
     }
     Ok(())

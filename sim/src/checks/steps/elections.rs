@@ -132,12 +132,12 @@ fn check_vote(step: &LogStep) -> Result<(), String> {
     let is_right = vote == expected || vote == vote_after(step.received()) || begins_campaign(step);
     ensure!(
         is_right,
-        "votes for {} instead of {}; its earlier vote in term {} was for {}, and its log ends at {}",
+        "votes for {} instead of {}; in term {}, it had voted for {} and followed {}",
         words::name(vote),
         words::name(expected),
         after.term,
         words::name(kept),
-        words::position(before.last)
+        words::name(before.leader.filter(|_| !is_new_term))
     );
     Ok(())
 }

@@ -110,7 +110,7 @@ impl fmt::Display for LogStep<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Position { term, last, durable, commit, .. } = self.before;
         let last = words::position(last);
-        write!(f, "Before this step: term {term}, log up to {last}, synced {durable}, committed {commit}")?;
+        write!(f, "Before this step: term {term}, log up to {last}, synced {durable}, committed {commit}.")?;
         self.input.map_or(Ok(()), |input| write!(f, "\nThe input of this step: {input}"))
     }
 }

@@ -88,7 +88,10 @@ impl ReadRounds {
             "confirms {read} before a quorum has responded to round {round}; the newest such round is {}",
             self.confirmed
         );
-        ensure!(index >= needed, "confirms {read} at entry {index}, but the read must see entry {needed}");
+        ensure!(
+            index >= needed,
+            "confirms {read} at entry {index}, but entry {needed} was committed before the read, or begins its term"
+        );
         Ok(())
     }
 }
