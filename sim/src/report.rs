@@ -90,7 +90,7 @@ impl Report {
 
     fn heading_of_faults(&self) -> String {
         let accused = words::list(&self.selection.accused);
-        format!("The active and the latest faults of {}", accused.trim_matches(['[', ']']))
+        format!("The latest faults and crashes of {}", accused.trim_matches(['[', ']']))
     }
 
     const fn heading_of_events(&self) -> &'static str {

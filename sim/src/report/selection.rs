@@ -28,7 +28,7 @@ pub(super) struct Selection {
     /// The notes that contradict each other or the property.
     pub(super) facts: BTreeSet<usize>,
     pub(super) accused: BTreeSet<Lane>,
-    /// The faults of the accused members: all that are active, and the latest others.
+    /// The faults of the accused members: all that are active, the latest others, and the last crash.
     pub(super) faults: BTreeSet<usize>,
     /// The facts and their causes.
     pub(super) events: BTreeSet<usize>,
@@ -114,7 +114,16 @@ fn faults(notes: &[Note], moment: Nanos, accused: &BTreeSet<Lane>) -> BTreeSet<u
         *count += usize::from(!is_active);
         is_active || *count <= EARLIER_FAULTS_MAX
     };
-    (0..notes.len()).rev().filter(is_shown).collect()
+    let crashes = accused.iter().flat_map(|lane| last_crash(notes, *lane));
+    (0..notes.len()).rev().filter(is_shown).chain(crashes).collect()
+}
+
+/// The last death of a member, and its last start.
+fn last_crash(notes: &[Note], lane: Lane) -> Vec<usize> {
+    let is_own = |place: &usize| notes[*place].lane == lane && notes[*place].kind == Kind::Restart;
+    // The first start follows no crash.
+    let restarts: Vec<usize> = (0..notes.len()).filter(is_own).skip(1).collect();
+    restarts.into_iter().rev().take(2).collect()
 }
 
 /// The subjects of a violation. The step in which it was found supplies those that its check does not name.
