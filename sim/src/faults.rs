@@ -24,6 +24,7 @@ pub mod reset;
 pub mod scenarios;
 pub mod scene;
 pub mod schedule;
+pub mod shutdown;
 pub mod snapshots;
 
 inject::faults! {
@@ -42,5 +43,6 @@ inject::faults! {
     requests::{Compaction, Inspect},
     reset::{Reset},
     scenarios::{Scenario},
+    shutdown::{Shutdown},
     snapshots::{ReceiverKill, SenderKill, SnapshotCut, SnapshotFlip},
 }

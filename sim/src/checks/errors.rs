@@ -43,6 +43,7 @@ struct Call {
     require_leader: bool,
     /// As in etcd, locks and elections keep the text of an error, but not always its code.
     is_relayed: bool,
+    is_watch: bool,
     deserves: Option<(Code, &'static str)>,
     /// The errors that the member has given to the handler.
     rejections: Vec<RequestError>,
@@ -57,6 +58,7 @@ struct Past {
     was_diverged: Option<Nanos>,
     /// A read error was planned for its state store.
     could_fail: Option<Nanos>,
+    stopping_since: Option<Nanos>,
 }
 
 impl Check for ErrorChecks {
@@ -81,6 +83,10 @@ impl Check for ErrorChecks {
             }
             ClientEvent::Returned { member, op, ref request, ref outcome, .. } => {
                 (Checker::Errors, member, op, check_validity(request, outcome))
+            }
+            ClientEvent::Stopping { member } => {
+                self.members.entry(member).or_default().stopping_since.get_or_insert(cluster.now);
+                return;
             }
             _ => return,
         };
@@ -131,6 +137,7 @@ impl ErrorChecks {
                             deadline,
                             require_leader,
                             is_relayed: path.starts_with("/v3"),
+                            is_watch: path.ends_with("/Watch"),
                             deserves: self.invalid.remove(&op),
                             rejections: Vec::new(),
                         },
@@ -146,7 +153,12 @@ impl ErrorChecks {
             (CallEvent::Failed { code, text }, Some(call)) => {
                 return call.check_error(cluster, past, *code, text);
             }
-            (&CallEvent::Waiting(waited), Some(_)) => {
+            (&CallEvent::Waiting(waited), Some(call)) => {
+                let is_stopping = past.stopping_since.is_some_and(|since| since < cluster.now);
+                ensure!(
+                    !(call.is_watch && is_stopping),
+                    "is a watch that stays open, although its member stops"
+                );
                 let running_since = cluster.members[member].running_since.unwrap_or_default();
                 let leaderless = waited.min(cluster.now - past.had_leader.max(running_since));
                 let timeouts = leaderless / cluster.parameters.election;
@@ -189,6 +201,7 @@ impl Call {
             "server stopped" => (
                 Code::Unavailable,
                 was_told(|error| matches!(error, Member::Stopped | Member::StorageFailed))
+                    || past.stopping_since.is_some()
                     || was(past.could_fail)
                     || cluster.outline.may_rot,
             ),

@@ -38,6 +38,10 @@ pub(crate) enum ClientEvent {
         event: CallEvent,
     },
     Lock(Claim),
+    /// The handlers of the member have learned that it is about to stop.
+    Stopping {
+        member: usize,
+    },
     /// An operation arrives at a member with this token.
     Presented {
         member: usize,

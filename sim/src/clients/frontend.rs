@@ -320,6 +320,12 @@ impl Frontend<'_> {
         self.run_handlers(member);
     }
 
+    pub fn stop_serving(&mut self, member: usize) {
+        self.events.push_back(ClientEvent::Stopping { member });
+        self.worker(member).server.stop();
+        self.run_handlers(member);
+    }
+
     /// The member notices that the client of a call has left.
     pub fn on_leave(&mut self, member: usize, op: OpId) {
         if let Some(worker) = self.workers.get_mut(&member) {

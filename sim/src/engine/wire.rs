@@ -18,6 +18,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
+/// For how many of a thousand packets the receiver also gets a damaged copy.
+const DAMAGED_PERMILLE: u64 = 10;
+
 const TAG: u64 = 0;
 
 /// A packet, the time of its arrival, and the links that were cut when it was sent.
@@ -49,6 +52,9 @@ impl Wire {
         count: usize,
         rng: &mut Rng,
     ) -> Vec<T> {
+        if prefix.is_empty() && rng.permille(DAMAGED_PERMILLE) {
+            reject_damaged::<T>(bytes, count, rng);
+        }
         let mut frames = Vec::with_capacity(count);
         let mut has_begun = false;
         while !bytes.is_empty() {
@@ -118,6 +124,15 @@ async fn listen(member: usize, deliver: fn(Packet)) -> (NodeId, Endpoint) {
     (node.id(), socket.await.expect("the socket is bound"))
 }
 
+/// The checksum of TCP is weak, so a receiver must not accept a frame with a flipped bit. The real bytes stay intact.
+fn reject_damaged<T: DeserializeOwned>(bytes: &[u8], count: usize, rng: &mut Rng) {
+    let mut buffer = FrameBuffer::default();
+    buffer.bytes.extend_from_slice(bytes);
+    let place = rng.below(bytes.len() as u64) as usize;
+    buffer.bytes[place] ^= 1 << rng.below(8);
+    let is_accepted = (0..count).all(|_| buffer.take::<T>(FRAME_BYTES).is_ok());
+    assert!(!is_accepted, "the receiver accepts {count} frames with a flipped bit in byte {place}");
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -71,6 +71,8 @@ pub(crate) enum Action {
     Reconnect(u64),
     /// The other members notice that the connections of this one are closed.
     CloseConnections(usize),
+    /// The handlers of a running member learn that it is about to stop.
+    StopServing(usize),
     /// Replaces or drops the message of [`Event::Leaving`].
     Intercept(Option<Envelope>),
     Deliver(Envelope),

@@ -70,6 +70,7 @@ pub(super) fn execute(rooms: &mut Rooms, world: &mut World, actions: Vec<Action>
                     rooms.clients.all[client].port.mailbox.borrow_mut().compactions += 1;
                 }
             }
+            Action::StopServing(member) => rooms.with_clients(world, |clients| clients.stop_serving(member)),
             Action::Inspect(member) => inspect(world, member),
             Action::Continue { delay: None, step } => rooms.play(world, step.item, step.run),
             Action::Continue { delay: Some(delay), step } => world.after(delay, step),
