@@ -1,4 +1,4 @@
-//! The setting of a run: what members, clients and checks may know before it begins.
+//! The setting of a run. Members, clients and checks may know it before the run begins.
 
 pub mod mix;
 pub mod outline;

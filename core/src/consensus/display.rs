@@ -212,7 +212,6 @@ impl Display for ConsensusEffect {
             Self::Wal(work) => write!(f, "{work}"),
             Self::Send(envelope) => write!(f, "{envelope}"),
             Self::State(ToStateHalf::Apply { entries, .. }) => write!(f, "committed {}", List(entries)),
-            Self::State(ToStateHalf::Snapshot { from, message }) => write!(f, "from n{from}: {message:?}"),
             Self::State(ToStateHalf::Digest { from, .. }) => write!(f, "n{from} sends a digest"),
             Self::State(message) => write!(f, "{message}"),
             Self::ReadReady(read, index) => write!(f, "read {read} ready at {index}"),

@@ -13,7 +13,7 @@ use alloc::sync::Arc;
 pub enum Receiving {
     /// The directory has no row in [`crate::storage::Table::Meta`].
     Nothing,
-    /// The beginning of a snapshot, whose transfer can be resumed.
+    /// The beginning of a snapshot. Its transfer can be resumed from here.
     Part {
         /// The snapshot that the rows belong to.
         snapshot: SnapshotId,

@@ -7,6 +7,7 @@ use super::io::{
 };
 use super::request::{Body, MemberReply, Request};
 use super::snapshot::SnapshotEvent;
+use crate::cluster::admission::Dismissal;
 use crate::command::{OpReply, Reply, RequestError};
 use crate::consensus::{Role, SnapshotMessage};
 use crate::storage::StateReader;
@@ -35,7 +36,10 @@ impl Display for LogInput {
             Self::Cancel(local_id) => write!(f, "client: {local_id} cancelled"),
             Self::Peer(envelope) => write!(f, "{envelope}"),
             Self::PeerClosed(peer) => write!(f, "connection from n{peer} closed"),
-            Self::Dismissed(dismissal) => write!(f, "dismissed: {dismissal:?}"),
+            Self::Dismissed(Dismissal::OldCopy(entry)) => write!(f, "dismissed: an old copy without {entry}"),
+            Self::Dismissed(Dismissal::OldIncarnation) => write!(f, "dismissed: an old incarnation"),
+            Self::Dismissed(Dismissal::Cloned) => write!(f, "dismissed: a clone"),
+            Self::Dismissed(Dismissal::LeftBehind(end)) => write!(f, "dismissed: left behind at {end}"),
             Self::Superseded => write!(f, "newer data exists outside of this cluster"),
             Self::Banned(reason) => write!(f, "banned: {reason}"),
             Self::Removed => write!(f, "a peer reports that this member was removed"),

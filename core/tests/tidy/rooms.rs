@@ -25,9 +25,8 @@ fn no_folder_of_the_simulator_imports_one_above_it() {
         // The last two forms would hide an import from this test.
         let paths =
             forbidden.map(|name| format!("crate::{name}")).chain(["crate::{".into(), "super::super".into()]);
-        wrong.extend(
-            paths.filter(|path| file.text.contains(path)).map(|path| format!("{}: {path}", file.path)),
-        );
+        let code: String = file.text.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+        wrong.extend(paths.filter(|path| code.contains(path)).map(|path| format!("{}: {path}", file.path)));
     }
     assert_none(wrong, "emit an event or return an action instead, or move what both folders need down");
 }

@@ -148,7 +148,7 @@ async fn keep_waiting(patience: Option<Nanos>) -> Infallible {
     unreachable!("a run ends earlier")
 }
 
-/// The header of a response, whose first field it is.
+/// Passes the header to the checks. It is the first field of each response.
 pub fn check_header(message: &Bytes) {
     emit(Effect::Call(CallEvent::Header(decode::<CompactionResponse>(message.clone()).header)));
 }

@@ -60,7 +60,8 @@ impl Wire {
         while !bytes.is_empty() {
             let length =
                 if rng.permille(500) { bytes.len() } else { rng.long_tail(1, bytes.len() as u64) as usize };
-            self.buffer.bytes.extend_from_slice(bytes.split_off(..length).expect("not beyond the end"));
+            self.buffer.bytes.extend_from_slice(&bytes[..length]);
+            bytes = &bytes[length..];
             has_begun =
                 has_begun || self.buffer.skip(prefix).expect("a connection begins with the known bytes");
             while has_begun {

@@ -1,4 +1,4 @@
-//! What a fault must define, and the state that it may keep during a run.
+//! The trait of a fault, and that of the state that it may keep during a run.
 
 use crate::engine::counters::FaultClass;
 use crate::engine::text::Text;

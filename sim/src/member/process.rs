@@ -29,7 +29,9 @@ const STUTTER_DEATH_PERMILLE: u64 = 10;
 
 /// Collects the commands that the state machine applies, with the error of those that it rejects.
 #[derive(Clone, Debug, Default)]
-pub struct Applied(Arc<Mutex<Vec<(LogIndex, Option<ApplyError>)>>>);
+pub struct Applied(Arc<Mutex<Vec<Decision>>>);
+
+type Decision = (LogIndex, Option<ApplyError>);
 
 impl ApplyObserver for Applied {
     fn begin(&mut self) {}
