@@ -11,6 +11,7 @@ use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::text::about;
 use crate::member::world::World;
+use crate::recording::words;
 use crate::setting::mix::Mix;
 use crate::setting::phase::Phase;
 use quorate_checker::history::{Key, OpId, Request};
@@ -185,7 +186,8 @@ impl Frontend<'_> {
             let command = Command::V2Guarded(v2_users::command(view.v2_auth(), rng));
             self.world.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
         }
-        self.world.log(|| about!([member], "the operator asks {member} to {}", words(&change)));
+        let text = || words::command(&Command::Auth(change.clone()));
+        self.world.log(|| about!([member], "the operator asks {member} to {}", text()));
         let order = self.accounts.order(change);
         self.send_order(member, order, Identity::Root);
         let accounts = &mut *self.accounts;
@@ -206,15 +208,6 @@ impl Frontend<'_> {
 
     pub(super) fn credentials_of(&self, identity: Identity) -> Credentials {
         Credentials { identity, tokens: Rc::clone(&self.accounts.tokens), is_patient: true }
-    }
-}
-
-/// The other changes describe themselves in words.
-fn words(change: &AuthChange) -> String {
-    match change {
-        AuthChange::GrantPermission { role, .. } => format!("grant a permission to role {role}"),
-        AuthChange::RevokePermission { role, .. } => format!("revoke a permission of role {role}"),
-        change => format!("{change:?}"),
     }
 }
 

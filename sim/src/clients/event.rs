@@ -37,6 +37,10 @@ pub(crate) enum ClientEvent {
         event: CallEvent,
     },
     Lock(Claim),
+    /// The handlers of the member have learned that it is about to stop.
+    Stopping {
+        member: usize,
+    },
     /// A handler asks its member for something, in the name of this caller.
     Served {
         member: usize,

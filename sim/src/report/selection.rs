@@ -1,6 +1,7 @@
 //! Selects the few notes of a run that explain its violation.
 
 use super::causes::{self, Cause};
+use super::mentions;
 use crate::engine::checker::Checker;
 use crate::engine::clock::Nanos;
 use crate::engine::subject::Subject;
@@ -11,6 +12,10 @@ use std::collections::{BTreeSet, HashMap};
 /// The facts are the nearest direct causes. Each accused member may add one.
 const FACTS_MAX: usize = 7;
 const FACT_DISTANCE_MAX: u64 = 3;
+/// If more members are accused, the violation is that of the whole cluster.
+const EVIDENCE_MEMBERS_MAX: usize = 2;
+/// The number of faults that are listed although they are not active: of the cluster, and of the accused members.
+const EARLIER_FAULTS_MAX: usize = 2;
 /// The number of last steps, and of those among them that have the same member and sort.
 const LAST_MAX: usize = 20;
 const LAST_ALIKE_MAX: usize = 2;
@@ -22,6 +27,9 @@ pub(super) struct Selection {
     pub(super) moment: Nanos,
     /// The notes that contradict each other or the property.
     pub(super) facts: BTreeSet<usize>,
+    pub(super) accused: BTreeSet<Lane>,
+    /// The faults of the accused members: all that are active, the latest others, and the last crash.
+    pub(super) faults: BTreeSet<usize>,
     /// The facts and their causes.
     pub(super) events: BTreeSet<usize>,
     pub(super) last: BTreeSet<usize>,
@@ -32,17 +40,29 @@ impl Selection {
         let response = wrong_response(&recording.notes, violation);
         let notes = &recording.notes[..response.map_or(recording.notes.len(), |place| place + 1)];
         let moment = response.map_or(recording.now, |place| notes[place].at);
-        let subjects = subjects(recording, violation);
+        let named = named(violation);
+        let subjects = subjects(recording, &named);
         let accused: BTreeSet<Lane> = subjects.iter().filter_map(Subject::member).map(Lane::Member).collect();
         let direct: BTreeSet<Cause> =
             subjects.iter().flat_map(|subject| causes::direct(notes, subject, &accused)).collect();
 
-        let near = direct.iter().filter(|(distance, _)| *distance <= FACT_DISTANCE_MAX).take(FACTS_MAX);
+        // A slow network delays many messages, but only one of them for each member is a fact.
+        let mut has_late = BTreeSet::new();
+        let is_new = |(_, place): &&Cause| {
+            !matches!(notes[*place].kind, Kind::LateMessage(_)) || has_late.insert(notes[*place].lane)
+        };
+        let near = direct
+            .iter()
+            .filter(|(distance, _)| *distance <= FACT_DISTANCE_MAX)
+            .filter(is_new)
+            .take(FACTS_MAX);
         let own =
             accused.iter().filter_map(|lane| direct.iter().find(|(_, place)| notes[*place].lane == *lane));
-        let facts: BTreeSet<usize> = near.chain(own).map(|(_, place)| *place).chain(response).collect();
+        let evidence = named.iter().flat_map(|subject| evidence(notes, subject, &accused)).chain(response);
+        let facts: BTreeSet<usize> = near.chain(own).map(|(_, place)| *place).chain(evidence).collect();
         let events = &causes::walk(notes, direct, &accused) | &facts;
-        Self { moment, facts, events, last: last_steps(notes, &accused) }
+        let (faults, last) = (faults(notes, moment, &accused), last_steps(notes, &accused));
+        Self { moment, facts, accused, faults, events, last }
     }
 
     pub(super) fn of_passed(recording: &Recording) -> Self {
@@ -54,9 +74,61 @@ impl Selection {
     }
 }
 
+/// The subjects that a check has listed or mentioned.
+fn named(violation: &Violation) -> BTreeSet<Subject> {
+    // The checks of histories list their subjects, and the indexes of the v2 API are not those of entries.
+    let is_complete = matches!(violation.checker, Checker::V2 | Checker::Linearizability | Checker::Watch);
+    let mut named = if is_complete { BTreeSet::new() } else { mentions::of(&violation.text.words) };
+    named.extend(violation.text.subjects.iter().cloned());
+    named
+}
+
+/// The first and the last thing that each accused member did with a subject, such as two votes in a term.
+fn evidence(notes: &[Note], subject: &Subject, accused: &BTreeSet<Lane>) -> Vec<usize> {
+    if subject.member().is_some() || accused.len() > EVIDENCE_MEMBERS_MAX {
+        return Vec::new();
+    }
+    let ends = |lane: &Lane| {
+        let is_deed = |note: &Note| {
+            note.lane == *lane
+                && !matches!(note.kind, Kind::LateMessage(_) | Kind::Role)
+                && note.text.subjects.iter().any(|of| of.overlaps(subject))
+        };
+        [notes.iter().position(is_deed), notes.iter().rposition(is_deed)]
+    };
+    accused.iter().flat_map(ends).flatten().collect()
+}
+
+fn faults(notes: &[Note], moment: Nanos, accused: &BTreeSet<Lane>) -> BTreeSet<usize> {
+    // Counted apart, so that faults of the whole cluster do not hide the damage of a member.
+    let mut earlier = HashMap::new();
+    let is_shown = |place: &usize| {
+        let note = &notes[*place];
+        let Kind::Fault { until } = note.kind else { return false };
+        if !accused.iter().any(|lane| matches!(*lane, Lane::Member(member) if causes::concerns(note, member)))
+        {
+            return false;
+        }
+        let is_active = until >= Some(moment);
+        let count: &mut usize = earlier.entry(note.lane == Lane::Cluster).or_default();
+        *count += usize::from(!is_active);
+        is_active || *count <= EARLIER_FAULTS_MAX
+    };
+    let crashes = accused.iter().flat_map(|lane| last_crash(notes, *lane));
+    (0..notes.len()).rev().filter(is_shown).chain(crashes).collect()
+}
+
+/// The last death of a member, and its last start.
+fn last_crash(notes: &[Note], lane: Lane) -> Vec<usize> {
+    let is_own = |place: &usize| notes[*place].lane == lane && notes[*place].kind == Kind::Restart;
+    // The first start follows no crash.
+    let restarts: Vec<usize> = (0..notes.len()).filter(is_own).skip(1).collect();
+    restarts.into_iter().rev().take(2).collect()
+}
+
 /// The subjects of a violation. The step in which it was found supplies those that its check does not name.
-fn subjects(recording: &Recording, violation: &Violation) -> BTreeSet<Subject> {
-    let mut subjects: BTreeSet<Subject> = violation.text.subjects.iter().cloned().collect();
+fn subjects(recording: &Recording, named: &BTreeSet<Subject>) -> BTreeSet<Subject> {
+    let mut subjects = named.clone();
     if subjects.iter().all(|subject| subject.member().is_some()) {
         let step = recording.notes.iter().rev().take_while(|note| note.at == recording.now);
         subjects.extend(step.flat_map(|note| note.text.subjects.clone()));

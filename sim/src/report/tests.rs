@@ -76,3 +76,29 @@ fn a_page_stands_alone_and_ends_with_the_command() {
     assert_eq!(page.matches("the command").count(), 1);
     assert!(page.contains("<pre>the command</pre></details>\n</main>"));
 }
+
+#[test]
+fn a_report_finds_the_mentioned_entry_and_the_active_fault() {
+    let (member, other) = (1_usize, 2_usize);
+    let notes = [
+        (Lane::Cluster, Kind::Fault { until: Some(9) }, Text::default().with(member)),
+        (Lane::Cluster, Kind::Fault { until: Some(9) }, Text::default().with(other)),
+        (Lane::Member(member), Kind::Replication, Text::default().with(LogIndex(7))),
+        (Lane::Member(member), Kind::Replication, Text::default().with(LogIndex(8))),
+    ];
+    let mut recording = Recording::default();
+    for (at, (lane, kind, text)) in (0..).zip(notes) {
+        recording.add(at, lane, kind, text);
+    }
+    let text = about!([member], "{member} would lose entry 7, which it has synced");
+    let selection = Selection::of(&recording, &Violation { checker: Checker::PowerCut, at: 0, text });
+    assert_eq!(Vec::from_iter(selection.facts), [0, 2]);
+    assert_eq!(Vec::from_iter(selection.faults), [0]);
+}
+
+#[test]
+fn a_variant_is_spelled_without_its_fields() {
+    use quorate_core::cluster::start::{Start, StartError};
+    assert_eq!(words::variant(Start::Reject(StartError::LogTooShort)), "reject: log too short");
+    assert_eq!(words::variant(Kind::Fault { until: None }), "fault");
+}
