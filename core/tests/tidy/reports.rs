@@ -2,15 +2,13 @@
 
 use crate::{assert_none, files};
 
-const ALLOWED: [&str; 6] = [
+const ALLOWED: [&str; 3] = [
     // Spells the names of variants.
     "sim/src/recording/words.rs",
     // The text is the input of a hash.
     "sim/src/explore/host.rs",
-    "sim/src/checks/auth.rs",
-    "sim/src/checks/operators.rs",
-    "sim/src/clients/accounts.rs",
-    "sim/src/clients/operators.rs",
+    // The `Debug` text of a gRPC code is its name in a response.
+    "sim/src/checks/auth/responses.rs",
 ];
 
 #[test]

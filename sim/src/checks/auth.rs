@@ -13,6 +13,7 @@ use crate::clients::event::ClientEvent;
 use crate::engine::checker::Checker;
 use crate::engine::text::about;
 use crate::member::event::Event;
+use crate::recording::words;
 use crate::setting::outline::Outline;
 use quorate_checker::history::OpId;
 use quorate_core::command::{ApplyError, Command, Range, decode_with_header};
@@ -134,8 +135,8 @@ impl AuthChecks {
             (Some(Verdict::Forbidden), None) => {
                 format!("executes entry {index}, which is forbidden to its caller")
             }
-            (Some(Verdict::Allowed), Some(ApplyError::Auth(_))) => {
-                format!("rejects entry {index}, which is allowed to its caller: {refused:?}")
+            (Some(Verdict::Allowed), Some(ApplyError::Auth(error))) => {
+                format!("rejects entry {index}, which is allowed to its caller: {}", words::variant(error))
             }
             _ => return,
         };

@@ -19,7 +19,8 @@ use quorate_core::command::{Command, prepare};
 use quorate_core::kv::auth::{Auth, AuthChange, Caller, Permission, PermissionKind, ROOT};
 use quorate_core::member::Body;
 use quorate_core::types::KeyRange;
-use quorate_web::proto::authpb::{self, permission::Type};
+use quorate_web::proto::authpb::permission::Type;
+use quorate_web::proto::authpb::{self};
 use quorate_web::proto::etcdserverpb as pb;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,6 +32,8 @@ const ROLES: [&str; 3] = ["r0", "r1", "r2"];
 /// How many of a thousand requests for shared keys are not sent by root.
 const USERS_PERMILLE: u64 = 400;
 const PASSWORDS: [&str; 3] = ["one", "two", "three"];
+/// No member has this id.
+const NO_MEMBER: u64 = 999;
 /// The latest time of the first change.
 const BEGIN_MAX: Nanos = 25 * SECOND;
 
@@ -52,13 +55,14 @@ impl Accounts {
         self.rng.between(SECOND, BEGIN_MAX)
     }
 
-    /// Lock calls (`None`), requests for other than shared keys and leases, and all requests after the faults are
+    /// Lock calls (`None`), requests for other than shared keys, leases and compactions, and all requests after the faults are
     /// sent by root.
     fn draw_identity(&mut self, world: &World, request: Option<&Request>) -> Identity {
         let is_shared = request.is_some_and(|request| match *request {
             Request::LeaseGrant { lease, .. } => lease < LONG_LEASES,
             // After a lost quorum, the checks must know the effect of entries that no member has applied.
             Request::LeaseRevoke { .. } => !world.outline.loses_quorum,
+            Request::Compact { .. } => true,
             _ => first_key(request).is_some_and(|key| key.starts_with(b"k")),
         });
         self.rng.seek(world.now);
@@ -154,7 +158,7 @@ impl Accounts {
     /// A request that changes nothing that the run depends on, whichever user sends it.
     fn draw_harmless_order(&mut self) -> Order {
         let (name, role) = ((*self.rng.pick(&USERS)).to_owned(), (*self.rng.pick(&ROLES)).to_owned());
-        match self.rng.below(14) {
+        match self.rng.below(18) {
             0 | 1 => Order::rpc("Auth/AuthStatus", &()),
             2 => Order::rpc("Auth/UserList", &()),
             3 => Order::rpc("Auth/RoleList", &()),
@@ -165,6 +169,13 @@ impl Accounts {
             10 => Order::rpc("Cluster/MemberList", &()),
             11 => Order::rpc("Maintenance/Status", &()),
             12 => Order::rpc("Maintenance/Alarm", &()),
+            13 => Order::rpc("Cluster/MemberRemove", &pb::MemberRemoveRequest { id: NO_MEMBER }),
+            14 => Order::rpc("Cluster/MemberPromote", &pb::MemberPromoteRequest { id: NO_MEMBER }),
+            15 => Order::rpc(
+                "Cluster/MemberUpdate",
+                &pb::MemberUpdateRequest { id: NO_MEMBER, peer_ur_ls: vec!["http://nowhere:1".into()] },
+            ),
+            16 => Order::rpc("Maintenance/MoveLeader", &pb::MoveLeaderRequest { target_id: NO_MEMBER }),
             _ => Order::rpc("Maintenance/Hash", &()),
         }
     }

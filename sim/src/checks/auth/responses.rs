@@ -21,6 +21,9 @@ use tonic::Code;
 /// With a tiny budget, a longer request may wait for memory before it is authenticated.
 const PROMPT_BYTES_MAX: usize = 16 << 10;
 
+/// Only a caller with the permission of root may get these errors.
+const ADMITTED: [&str; 2] = ["etcdserver: member not found", "etcdserver: bad leader transferee"];
+
 /// The rules after each entry that changed them.
 pub type History = BTreeMap<LogIndex, Rules>;
 
@@ -184,6 +187,7 @@ impl Responses {
         };
         let answer = match result {
             Ok(_) => Ok(()),
+            Err((_, text)) if matches!(need, Need::Root) && ADMITTED.contains(&text) => Ok(()),
             Err((code, text)) => {
                 let Some(&(known, expected)) = rules::ERRORS.iter().find(|(known, _)| *known == text) else {
                     return;
