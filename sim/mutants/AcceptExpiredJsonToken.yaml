@@ -1,5 +1,5 @@
 harm: A JSON web token is accepted for a minute after its expiry.
 changes:
   - file: web/src/auth/tokens/json.rs
-    old: 'now_s < end)'
-    new: 'now_s < end + 60.0)'
+    old: now_s < end
+    new: now_s < end + 60.0

@@ -462,7 +462,7 @@ impl LogHalf {
 
     fn on_peer(&mut self, now: Now, envelope: Envelope, out: &mut Vec<LogEffect>) {
         // The message is dropped. The sender repeats it, as it does after a loss in the network.
-        if !self.is_open || self.may_be_clone(now) {
+        if !self.is_open || self.may_be_clone(now.monotonic) {
             return;
         }
         if let Some(envelope) = self.admit_to_disk(now, envelope, out) {

@@ -28,6 +28,7 @@ use crate::engine::text::about;
 use crate::engine::verdict::Verdict;
 use crate::member::event::{Event, Position};
 use event::{LogStep, StateStep};
+use quorate_core::cluster::admission::Dismissal;
 use quorate_core::consensus::Settings;
 use quorate_core::machine::View;
 use quorate_core::member::{LogHalf, LogInput, MemberSettings, StateEffect, StateHalf, ToLogHalf, WalDone};
@@ -77,6 +78,7 @@ struct StepChecks {
     settings: MemberSettings,
     removed: BTreeSet<MemberId>,
     has_failed: bool,
+    was_called_clone: bool,
     /// The state half has asked for the end of the process.
     is_ending: bool,
     elections: elections::Elections,
@@ -107,6 +109,7 @@ impl StepChecks {
             settings,
             removed: view.removed().clone(),
             has_failed: false,
+            was_called_clone: false,
             is_ending: false,
             elections: elections::Elections::new(view.applied().index >= log.status().applied),
             responses: responses::Responses::default(),
@@ -128,6 +131,7 @@ impl StepChecks {
         match input {
             Some(LogInput::State(ToLogHalf::Members(history))) => self.removed.clone_from(&history.removed),
             Some(LogInput::Wal(WalDone::Failed(_))) => self.has_failed = true,
+            Some(LogInput::Dismissed(Dismissal::Cloned)) => self.was_called_clone = true,
             _ => {}
         }
         let step = &LogStep {
@@ -141,6 +145,7 @@ impl StepChecks {
             settings: &self.settings,
             removed: &self.removed,
             has_failed: self.has_failed,
+            was_called_clone: self.was_called_clone,
         };
         let member = self.member;
         let note = |checker: Checker, result: Result<(), String>| {

@@ -223,7 +223,8 @@ impl Observer<'_> {
         };
         let Ok((command, header)) = decode_with_header(bytes) else { return "an invalid command".into() };
         let op = self.proposed.get(request);
-        let mut text = match op.and_then(|op| self.recording.calls.get_key_value(op)) {
+        let call = op.and_then(|op| self.recording.calls.get_key_value(op));
+        let mut text = match call.filter(|(_, call)| !call.words.is_empty()) {
             Some((op, call)) => about!([op], "{call} (operation {op}, request {request})").because_of([*op]),
             None => Text::from(words::command(&command)).with_all(op.copied()),
         };

@@ -19,16 +19,16 @@ const PAUSE_TIMEOUTS: u32 = 2;
 pub(super) struct Streak(Option<[Monotonic; 2]>);
 
 impl Streak {
-    fn running(self, now: Now, timeout: Duration) -> Option<[Monotonic; 2]> {
-        self.0.filter(|[_, last]| now.monotonic.since(*last) < timeout * PAUSE_TIMEOUTS)
+    fn running(self, now: Monotonic, timeout: Duration) -> Option<[Monotonic; 2]> {
+        self.0.filter(|[_, last]| now.since(*last) < timeout * PAUSE_TIMEOUTS)
     }
 
-    fn extend(&mut self, now: Now, timeout: Duration) {
-        self.0 = Some([self.running(now, timeout).map_or(now.monotonic, |[first, _]| first), now.monotonic]);
+    fn extend(&mut self, now: Monotonic, timeout: Duration) {
+        self.0 = Some([self.running(now, timeout).map_or(now, |[first, _]| first), now]);
     }
 
     /// Zero once it has ended.
-    fn length(self, now: Now, timeout: Duration) -> Duration {
+    fn length(self, now: Monotonic, timeout: Duration) -> Duration {
         self.running(now, timeout).map_or(Duration::ZERO, |[first, last]| last.since(first))
     }
 }
@@ -60,19 +60,20 @@ impl LogHalf {
 
     fn stays_cloned(&mut self, now: Now) -> bool {
         let timeout = self.consensus.election_timeout();
-        self.cloned.extend(now, timeout);
-        self.cloned.length(now, timeout) >= timeout * CLONED_TIMEOUTS
+        self.cloned.extend(now.monotonic, timeout);
+        self.cloned.length(now.monotonic, timeout) >= timeout * CLONED_TIMEOUTS
     }
 
-    /// Such a process must ignore its peers. One of them may have met it first, and after its acknowledgements, the
+    /// Whether peers keep calling this process a clone. Such a process must ignore its peers. One of them may have met it first, and after its acknowledgements, the
     /// original would count as an old copy.
-    pub(super) fn may_be_clone(&self, now: Now) -> bool {
+    #[must_use]
+    pub fn may_be_clone(&self, now: Monotonic) -> bool {
         let timeout = self.consensus.election_timeout();
         self.cloned.length(now, timeout) > timeout
     }
 
     pub(super) fn on_outdated_leader(&mut self, now: Now, peer: MemberId, out: &mut Vec<LogEffect>) {
-        self.outdated_leader.extend(now, self.consensus.election_timeout());
+        self.outdated_leader.extend(now.monotonic, self.consensus.election_timeout());
         let reason = "the leader lacks committed entries, so it runs on an old disk. Keep the data of all members, \
                       and run `quorate status` at the leader";
         out.push(LogEffect::Event(MemberEvent::InvalidMessage { peer, reason }));
@@ -81,7 +82,7 @@ impl LogHalf {
     /// A single message must not stop all writes. A follower never sees the alarm, so it repeats its proposal.
     pub(super) fn report_outdated_leader(&mut self, now: Now, out: &mut Vec<LogEffect>) {
         let timeout = self.consensus.election_timeout();
-        if self.outdated_leader.length(now, timeout) > timeout {
+        if self.outdated_leader.length(now.monotonic, timeout) > timeout {
             self.outdated_leader = Streak::default();
             self.raise_superseded(now, out);
         }

@@ -29,6 +29,8 @@ pub(super) struct LogStep<'a> {
     pub removed: &'a BTreeSet<MemberId>,
     /// The disk has failed.
     pub has_failed: bool,
+    /// A peer has dismissed the process as a clone.
+    pub was_called_clone: bool,
 }
 
 pub(super) struct StateStep<'a> {
@@ -53,7 +55,8 @@ impl LogStep<'_> {
 
     /// The message of this step, if the member has no right to ignore its sender.
     pub fn accepted(&self) -> Option<&Envelope> {
-        let envelope = self.received()?;
+        let ignores_peers = self.was_called_clone && self.log.may_be_clone(self.now);
+        let envelope = self.received().filter(|_| !ignores_peers)?;
         let is_accepted = match &envelope.message {
             Message::Raft(RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. }) => {
                 envelope.bytes() <= ADMITTED_BYTES
