@@ -202,12 +202,15 @@ impl LogHalf {
         out: &mut Vec<LogEffect>,
     ) {
         match message {
-            LeaseMessage::Request(calls) if self.leases.open + calls.len() <= self.leases.calls_max => {
-                self.leases.gather(calls)
-            }
-            LeaseMessage::Request(calls) => {
-                let callers = calls.into_iter().map(|(caller, _)| caller).collect();
-                self.leases.outbox.push((from, LeaseMessage::Rejected(callers)));
+            LeaseMessage::Request(mut calls) => {
+                // Rejected calls return together. So a batch that had to fit as a whole might never be accepted.
+                let room = self.leases.calls_max.saturating_sub(self.leases.open);
+                let rejected: Vec<ReadId> =
+                    calls.drain(room.min(calls.len())..).map(|(caller, _)| caller).collect();
+                self.leases.gather(calls);
+                if !rejected.is_empty() {
+                    self.leases.outbox.push((from, LeaseMessage::Rejected(rejected)));
+                }
             }
             LeaseMessage::Reply(answers) => {
                 for answered in answers {
