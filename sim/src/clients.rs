@@ -24,6 +24,7 @@ pub mod responses;
 pub mod rpc;
 pub mod script;
 pub mod sessions;
+pub mod snapshots;
 pub mod timer;
 pub mod v2;
 pub mod v2_frontend;

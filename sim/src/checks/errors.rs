@@ -77,8 +77,11 @@ impl Check for ErrorChecks {
         let (checker, member, op, result) = match *event {
             ClientEvent::Call { member, op, ref event } => {
                 self.follow(cluster, member);
-                let checker =
-                    if matches!(event, CallEvent::Wrong(_)) { Checker::Responses } else { Checker::Errors };
+                let checker = if matches!(event, CallEvent::Wrong(_) | CallEvent::Late(_)) {
+                    Checker::Responses
+                } else {
+                    Checker::Errors
+                };
                 (checker, member, op, self.on_call(cluster, member, op, event))
             }
             ClientEvent::Returned { member, op, ref request, ref outcome, .. } => {
@@ -148,6 +151,10 @@ impl ErrorChecks {
                 self.invalid.insert(op, (code, text));
             }
             (CallEvent::Wrong(text), _) => return Err(text.clone()),
+            (CallEvent::Late(text), Some(call)) => {
+                let is_healed = cluster.alive_since.is_some_and(|since| since <= call.began);
+                ensure!(!is_healed, "{text}, although all faults are healed");
+            }
             (CallEvent::Header(_), _) => {}
             (CallEvent::Rejected(error), Some(call)) => call.rejections.push(error.clone()),
             (CallEvent::Failed { code, text }, Some(call)) => {

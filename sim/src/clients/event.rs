@@ -87,4 +87,6 @@ pub enum CallEvent {
     },
     /// The client has found by itself that a response is wrong. The text is the rest of a sentence about the call.
     Wrong(String),
+    /// As [`Self::Wrong`], but faults may cause it.
+    Late(String),
 }

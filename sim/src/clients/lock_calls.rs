@@ -2,7 +2,7 @@
 
 use crate::clients::backend::SimBackend;
 use crate::clients::convert;
-use crate::clients::effect::{Effect, QueueEvent, emit};
+use crate::clients::effect::{Effect, QueueEvent, emit, sleep};
 use crate::clients::event::{CallEvent, ClientEvent};
 use crate::clients::frontend::Frontend;
 use crate::clients::locks::{Claim, LockCall, LockReply, LockStep, NAME};
@@ -11,8 +11,10 @@ use crate::clients::sessions::LockOperation;
 use crate::clients::timer::ClientTimer;
 use crate::clients::workload::ActionResult;
 use crate::engine::checker::Checker;
+use crate::engine::clock::SECOND;
 use crate::engine::text::{Text, about};
 use bytes::Bytes;
+use futures::future::{Either, select};
 use prost::Message as _;
 use quorate_checker::history::OpId;
 use quorate_core::command::{Command, Range};
@@ -23,6 +25,8 @@ use quorate_messages::revision_of;
 use quorate_web::backend::Backend as _;
 use quorate_web::proto::v3electionpb::{self as election, CampaignRequest, LeaderKey, ProclaimRequest};
 use quorate_web::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use std::convert::Infallible;
+use std::pin::pin;
 
 /// A handler must try this often to remove its queue key.
 const REMOVALS_MIN: u32 = 3;
@@ -170,7 +174,12 @@ async fn send(channel: Channel, backend: SimBackend, op: OpId, call: LockCall) -
     let mut responses = channel.send(&format!("/{service}/{method}"), request).await.ok()?;
     emit(Effect::Queue(QueueEvent::Answered));
     let (mut reply, mut after) = (LockReply::Done, (Revision(0), Revision(0)));
-    while let Some(messages) = responses.read().await.ok()? {
+    loop {
+        let read = match select(pin!(responses.read()), pin!(miss_leader(&backend, call, after))).await {
+            Either::Left((read, _)) => read,
+            Either::Right((never, _)) => match never {},
+        };
+        let Some(messages) = read.ok()? else { break };
         for message in messages {
             check_header(&message);
             match call.step {
@@ -191,6 +200,27 @@ async fn send(channel: Channel, backend: SimBackend, op: OpId, call: LockCall) -
 fn queue_at(backend: &SimBackend, revision: Revision) -> Option<Vec<EncodedKeyValue>> {
     let range = Range { range: below(&prefix(NAME)), revision, ..Range::default() };
     Some(backend.current().range(&range).ok()?.kvs)
+}
+
+/// Reports whenever an observer has not heard of the current leader for a second. `told`: the revisions of its newest key.
+async fn miss_leader(backend: &SimBackend, call: LockCall, told: (Revision, Revision)) -> Infallible {
+    // The first response needs a leader, and a member that has caught up.
+    if call.step != LockStep::Observe || told.0 == Revision(0) {
+        return std::future::pending().await;
+    }
+    let leader = || {
+        let queue = queue_at(backend, Revision(0))?;
+        queue.iter().map(|kv| (kv.create_revision(), kv.mod_revision())).min().filter(|leader| *leader > told)
+    };
+    loop {
+        let before = leader();
+        sleep(SECOND).await;
+        if let Some((_, revision)) = before.filter(|_| before == leader()) {
+            emit(Effect::Call(CallEvent::Late(format!(
+                "observes, but is not told of the leader of revision {revision}"
+            ))));
+        }
+    }
 }
 
 /// At the revision of its response, a call must have had its effect.

@@ -6,6 +6,7 @@ use crate::clients::event::ClientEvent;
 use crate::clients::frontend::Frontend;
 use crate::clients::logins::Identity;
 use crate::clients::rpc::{Channel, decode};
+use crate::clients::snapshots::download;
 use crate::clients::timer::ClientTimer;
 use crate::engine::clock::{MILLISECOND, SECOND};
 use crate::engine::text::about;
@@ -17,7 +18,8 @@ use quorate_core::consensus::MembershipChange;
 use quorate_core::types::MemberId;
 use quorate_web::api_error::ApiError;
 use quorate_web::backend::{Backend as _, Context};
-use quorate_web::proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
+use quorate_web::proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_web::proto::etcdserverpb::{self as pb, AlarmType};
 use std::collections::BTreeMap;
 use tonic::Status;
 
@@ -35,6 +37,8 @@ pub(crate) enum Order {
     Change(MembershipChange),
     /// Lists the alarms NOSPACE, and disarms each.
     Disarm,
+    /// Downloads a snapshot, and checks it.
+    Download,
     /// The method without its package, and the request.
     Rpc(&'static str, Vec<u8>),
 }
@@ -110,6 +114,9 @@ impl Frontend<'_> {
                 }
                 Order::Change(change) => change_members(channel, change).await,
                 Order::Disarm => disarm(channel).await,
+                Order::Download => {
+                    download(channel, &backend).await.map(|()| Listed::new()).map_err(OrderError::from)
+                }
                 Order::Rpc(method, request) => ask(channel, method, request).await.map(|_| Listed::new()),
             })
         });
@@ -134,6 +141,7 @@ impl Frontend<'_> {
         let Some(member) = world.members.pick_alive(&mut world.rng) else { return };
         let revision = world.members.process(member).view.revision().0 / HASH_STEP * HASH_STEP;
         let order = match world.rng.below(6) {
+            0 if world.rng.permille(150) => Order::Download,
             0 => Order::rpc("Maintenance/Status", &pb::StatusRequest {}),
             1 | 2 => Order::rpc("Maintenance/HashKV", &pb::HashKvRequest { revision }),
             kind => Order::rpc("Cluster/MemberList", &pb::MemberListRequest { linearizable: kind > 3 }),

@@ -105,7 +105,12 @@ impl Channel {
             require_leader,
         }));
         let mut request = http::Request::post(path).header("content-type", "application/grpc");
-        let timeout = self.timeout.map(|timeout| ("grpc-timeout", format!("{}u", timeout.div_ceil(1_000))));
+        let timeout = self.timeout.map(|timeout| {
+            let units = [("n", 1), ("u", 1_000), ("m", MILLISECOND)];
+            // The number has at most eight digits.
+            let (unit, nanos) = *rng.pick(&units[usize::from(timeout >= 100 * MILLISECOND)..]);
+            ("grpc-timeout", format!("{}{unit}", timeout.div_ceil(nanos)))
+        });
         let leader = self.require_leader.then(|| ("hasleader", "true".to_owned()));
         for (name, value) in [timeout, leader, token.map(|token| ("token", token))].into_iter().flatten() {
             request = request.header(name, value);

@@ -204,6 +204,8 @@ pub(crate) struct Stream {
     pub(crate) ended: bool,
     /// Events of a fragmented response that is not complete yet.
     pub(crate) fragments: Vec<Change>,
+    /// The revision of the newest progress notification.
+    pub(crate) progress: i64,
     /// The newest arrival on this stream. Later responses arrive after it.
     pub(crate) in_order: Nanos,
     pub(crate) drain_delay: Nanos,

@@ -11,7 +11,7 @@ use crate::clients::workload::{ActionResult, Signal};
 use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, SECOND};
 use crate::engine::counters::FaultClass;
-use crate::engine::text::about;
+use crate::engine::text::{Text, about};
 use crate::setting::phase::Phase;
 use prost::Message as _;
 use quorate_checker::history::{Delivery, OpId, Outcome, Record, Refused, Request, Response, Watch};
@@ -189,7 +189,10 @@ impl Frontend<'_> {
         fragments.extend(response.events.iter().cloned().map(from_event));
         let delivery = match response.canceled {
             false if response.fragment => return,
-            false if fragments.is_empty() => Delivery::Progress { revision },
+            false if fragments.is_empty() => {
+                self.sessions.watch(op).progress = revision;
+                Delivery::Progress { revision }
+            }
             false => Delivery::Events { revision, events: std::mem::take(fragments) },
             true if response.compact_revision > 0 => {
                 let is_recent = self.world.now < self.sessions.compaction_until;
@@ -219,6 +222,27 @@ impl Frontend<'_> {
         let record = Record::Delivered { watch: op, at: self.world.now, delivery: delivery.clone() };
         self.sessions.history.push(record);
         self.resume_client(self.sessions.watches[&op].client, ActionResult::Delivery(Some(delivery)));
+    }
+
+    /// Requests progress for each watch that has not been told the revision of its member, and describes the first.
+    /// The cache of Kubernetes waits for this response before it serves a consistent list.
+    pub fn request_missing_progress(&mut self) -> Option<Text> {
+        let watches = &self.sessions.watches;
+        let lacks_progress = |watch: &Stream| {
+            let host = &self.world.members[watch.member];
+            let Some(process) = host.process.as_ref().filter(|_| !host.left_behind) else { return false };
+            let revision = process.view.revision().0;
+            // A watch from a future revision holds back the progress of its whole stream.
+            let has_begun = |op| watches[op].ended || watches[op].request.start_revision <= revision;
+            watch.created
+                && !watch.ended
+                && watch.progress < revision
+                && watches[&watch.first].watches.iter().all(has_begun)
+        };
+        let waiting: Vec<OpId> =
+            watches.iter().filter(|(_, watch)| lacks_progress(watch)).map(|(op, _)| *op).collect();
+        waiting.iter().for_each(|op| self.signal(*op, false));
+        waiting.first().map(|op| about!([op], "watch {op} gets no response to its requests for progress"))
     }
 
     pub fn on_stream_broken(&mut self, first: OpId) {

@@ -200,5 +200,6 @@ impl Phases<'_> {
             .or_else(|| faults.unfinished())
             .or_else(|| maintenance.missing_alarm(&world.members))
             .or_else(|| clients.at(self.world).stuck_compaction())
+            .or_else(|| clients.at(self.world).request_missing_progress())
     }
 }

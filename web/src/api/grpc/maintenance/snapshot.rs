@@ -13,6 +13,7 @@ use futures::{
     StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
+use quorate_core::knob;
 use quorate_core::{
     command::{RequestError, limit::Limit},
     machine::View,
@@ -93,7 +94,7 @@ impl<B: Backend> SnapshotSender<B> {
             if self.piece.is_empty() {
                 self.read_piece().await?;
             }
-            let blob = self.piece.split_to(self.piece.len().min(BLOB_BYTES));
+            let blob = self.piece.split_to(self.piece.len().min(knob!(BLOB_BYTES, 3_000)));
             self.remaining -= blob.len() as u64;
             self.permit.attach(blob)
         } else {
@@ -111,7 +112,7 @@ impl<B: Backend> SnapshotSender<B> {
         self.permit = ResponsePermit::default();
         let (mut walk, mut digest) = self.walk.take().ok_or(RequestError::StorageFailed)?;
         let advance = move |view: &View<B::Reader>| {
-            let piece = walk.advance(view, PIECE_BYTES)?;
+            let piece = walk.advance(view, knob!(PIECE_BYTES, 8 << 10))?;
             digest.update(&piece);
             Ok((Some((walk, digest)), Bytes::from(piece)))
         };
