@@ -27,6 +27,7 @@ pub mod repair;
 pub mod retention;
 pub mod steps;
 pub mod v2;
+pub mod v2_expiry;
 
 use crate::clients::event::ClientEvent;
 use crate::engine::text::Text;
@@ -58,6 +59,7 @@ fn all(world: &World) -> Vec<Box<dyn Check>> {
         Box::<repair::RepairChecks>::default(),
         Box::new(retention::RetentionChecks::new(&world.outline)),
         Box::<steps::Steps>::default(),
+        Box::new(v2_expiry::V2ExpiryCheck),
     ]
 }
 

@@ -10,9 +10,9 @@ use crate::engine::clock::{Nanos, SECOND};
 use crate::engine::text::about;
 use crate::member::event::Event;
 use crate::member::host::Half;
-use quorate_checker::history::{Keys, OpId, Outcome, Put, Refused, Request};
+use quorate_checker::history::{Keys, OpId, Outcome, Refused, Request};
 use quorate_core::command::RequestError;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tonic::Code;
 
 /// A stream that requires a leader ends after three election timeouts without one. The fourth is for the timer.
@@ -272,21 +272,16 @@ fn check_validity(request: &Request, outcome: &Outcome) -> Result<(), String> {
         (NO_KEY, puts().any(|put| put.key.is_empty())),
         (VALUE_PROVIDED, puts().any(|put| put.ignore_value && !put.value.is_empty())),
         (LEASE_PROVIDED, puts().any(|put| put.ignore_lease && put.lease != 0)),
+        (DUPLICATE_KEY, writes_of(std::slice::from_ref(request)).is_none()),
         (EMPTY_RANGE, matches!(request, Request::Watch(watch) if is_empty(&watch.keys))),
     ];
     match outcome {
         Outcome::Ok { .. } => {
-            let branches = parts.iter().filter_map(|part| {
-                if let Request::Txn(txn) = part { Some([&txn.success, &txn.failure]) } else { None }
-            });
-            let is_twice = branches.flatten().any(|branch| writes_twice(&Vec::from_iter(branch)));
-            let fault = faults.into_iter().chain([(DUPLICATE_KEY, is_twice)]).find(|(_, is_true)| *is_true);
+            let fault = faults.into_iter().find(|(_, is_true)| *is_true);
             fault.map_or(Ok(()), |(text, _)| Err(format!("succeeds, but must fail with \"{text}\"")))
         }
         Outcome::Refused(Refused::Other(text)) => {
-            // In nested txns, etcd rejects only some of the overlaps.
-            let is_false =
-                faults.contains(&(text, false)) || (text == DUPLICATE_KEY && !writes_twice(&parts));
+            let is_false = faults.contains(&(text, false));
             ensure!(!is_false, "fails with \"{text}\", but its request does not have this fault");
             let is_known = [EMPTY_RANGE, "connection refused"].contains(&text.as_str())
                 || text.starts_with("etcdserver: too many watches")
@@ -309,13 +304,36 @@ fn flatten<'a>(request: &'a Request, parts: &mut Vec<&'a Request>) {
     }
 }
 
-/// Whether one of these operations puts a key that another one writes, too.
-fn writes_twice(parts: &[&Request]) -> bool {
-    let writes = |part: &Request, key: &[u8]| match part {
-        Request::Put(put) => put.key == key,
-        // As in etcd, a deletion without an upper bound counts as empty here.
-        Request::DeleteRange(delete) => delete.keys.end != Some(Vec::new()) && delete.keys.contains(key),
-        _ => false,
+/// The keys that a branch may put, and the ranges that it may delete. `None` if etcd finds a key that is written twice.
+fn writes_of(branch: &[Request]) -> Option<(BTreeSet<&[u8]>, Vec<&Keys>)> {
+    let (mut puts, mut deletes) = (BTreeSet::new(), Vec::new());
+    // etcd compares the puts of a nested txn only with the deletions of this branch and of earlier nested txns.
+    let rank = |op: &&Request| match op {
+        Request::DeleteRange(_) => 0,
+        Request::Txn(_) => 1,
+        _ => 2,
     };
-    parts.iter().any(|part| matches!(part, Request::Put(Put { key, .. }) if parts.iter().filter(|other| writes(other, key)).count() > 1))
+    let mut ops = Vec::from_iter(branch);
+    ops.sort_by_key(rank);
+    for op in ops {
+        let (keys, ranges) = match op {
+            Request::Put(put) => (BTreeSet::from([&put.key[..]]), Vec::new()),
+            // A deletion without an upper bound counts as empty.
+            Request::DeleteRange(delete) if delete.keys.end != Some(Vec::new()) => {
+                (BTreeSet::new(), vec![&delete.keys])
+            }
+            Request::Txn(txn) => {
+                let (success, failure) = (writes_of(&txn.success)?, writes_of(&txn.failure)?);
+                (&success.0 | &failure.0, [success.1, failure.1].concat())
+            }
+            _ => continue,
+        };
+        for key in keys {
+            if !puts.insert(key) || deletes.iter().any(|range: &&Keys| range.contains(key)) {
+                return None;
+            }
+        }
+        deletes.extend(ranges);
+    }
+    Some((puts, deletes))
 }

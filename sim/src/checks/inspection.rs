@@ -208,10 +208,28 @@ fn restore(view: &View) -> Checked {
             words::key_value,
         )?;
     }
+    compare("the restored list of users and roles", accounts(&restored), accounts(view), Clone::clone)?;
     let leases = |view: &View| Vec::from_iter(view.leases().map(|(id, lease)| (id, lease.ttl_s)));
     compare("the restored list of leases", leases(&restored), leases(view), |(id, ttl_s)| {
         format!("lease {id} of {ttl_s} s")
     })
+}
+
+/// The log names a caller by its id, so each id must lead back to its user.
+fn accounts(view: &View) -> Vec<String> {
+    let auth = view.auth();
+    let users = auth.users().map(|(name, user)| {
+        let (found, hash) =
+            (words::or_none(auth.name_of(user.id)), words::or_none(user.password_hash.as_ref()));
+        format!(
+            "user {name}, found by its id as {found}, with the hash {hash} and the roles {}",
+            words::list(&user.roles)
+        )
+    });
+    let roles = auth.roles().map(|(name, granted)| {
+        format!("role {name} with {}", words::list(granted.iter().map(words::permission)))
+    });
+    users.chain(roles).chain(auth.is_enabled().then(|| "enabled authentication".into())).collect()
 }
 
 fn all_at(view: &View, revision: Revision) -> Checked<Vec<EncodedKeyValue>> {

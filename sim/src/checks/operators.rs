@@ -2,22 +2,31 @@
 
 use crate::checks::check::{Check, ClusterView};
 use crate::checks::ensure::ensure;
-use crate::clients::event::ClientEvent;
+use crate::clients::event::{CallEvent, ClientEvent};
 use crate::clients::operators::{Listed, OrderError, OrderOutcome};
+use crate::clients::rpc::decode;
 use crate::engine::checker::Checker;
 use crate::engine::text::{Text, about};
 use crate::member::event::Event;
 use crate::member::members::index_of;
 use quorate_checker::history::OpId;
 use quorate_core::consensus::Configuration;
+use quorate_core::types::MemberId;
+use quorate_web::proto::etcdserverpb::MemberRemoveRequest;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Tenths of the log that a learner must have for its promotion, as in etcd.
 const PROMOTION_TENTHS: u64 = 9;
+const NO_QUORUM: [&str; 2] = [
+    "etcdserver: re-configuration failed due to not enough started members",
+    "etcdserver: unhealthy cluster",
+];
 
 #[derive(Debug, Default)]
 pub(crate) struct OperatorChecks {
     outcomes: BTreeMap<OpId, OrderOutcome>,
+    /// The member that each operation asks to remove, once its request is sent.
+    removals: BTreeMap<OpId, Option<MemberId>>,
 }
 
 impl Check for OperatorChecks {
@@ -37,9 +46,11 @@ impl Check for OperatorChecks {
         }
     }
 
-    fn on_client(&mut self, _: &ClusterView, event: &ClientEvent) {
-        if let ClientEvent::OrderEnded { op, outcome } = event {
-            self.outcomes.insert(*op, outcome.clone());
+    fn on_client(&mut self, cluster: &ClusterView, event: &ClientEvent) {
+        match *event {
+            ClientEvent::OrderEnded { op, ref outcome } => drop(self.outcomes.insert(op, outcome.clone())),
+            ClientEvent::Call { member, op, ref event } => self.check_removal(cluster, member, op, event),
+            _ => {}
         }
     }
 
@@ -51,6 +62,34 @@ impl Check for OperatorChecks {
 }
 
 impl OperatorChecks {
+    /// Only the removal of a voter can endanger the quorum.
+    fn check_removal(&mut self, cluster: &ClusterView, member: usize, op: OpId, event: &CallEvent) {
+        match (event, self.removals.get_mut(&op)) {
+            (CallEvent::Began { path, .. }, _) if path.ends_with("/MemberRemove") => {
+                _ = self.removals.insert(op, None)
+            }
+            (CallEvent::Began { .. }, _) => _ = self.removals.remove(&op),
+            (CallEvent::Sent(request), Some(removed)) => {
+                *removed = Some(MemberId(decode::<MemberRemoveRequest>(request.clone()).id))
+            }
+            (CallEvent::Failed { text, .. }, Some(&mut Some(removed)))
+                if NO_QUORUM.contains(&text.as_str()) =>
+            {
+                let is_founder = removed.0 <= cluster.outline.members as u64;
+                if !is_founder
+                    && !cluster.logs.configurations().any(|(_, (_, of))| of.voters.contains(&removed))
+                {
+                    let text = about!(
+                        [member, op],
+                        "{member} rejects operation {op} with \"{text}\", but it removes n{removed}, which has never been a voter"
+                    );
+                    cluster.verdict.report(Checker::Errors, text);
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Compares the responses to membership changes with the log: a successful change is in the log once,
     /// with the members that the response listed, and a rejected one is not in the log.
     fn check_membership_changes(&self, cluster: &ClusterView) -> Result<(), Text> {

@@ -5,13 +5,12 @@ use crate::checks::ensure::ensure;
 use crate::checks::invariants::Invariants;
 use crate::clients::v2::{Operation, Outcome, Sessions, V2Call, is_op};
 use crate::engine::text::{Text, about};
-use crate::recording::v2_words;
-use crate::recording::words;
+use crate::recording::{v2_words, words};
 use quorate_checker::history::OpId;
 use quorate_core::command::{Alarm, AlarmKind, Command, decode_with_header};
 use quorate_core::knob;
 use quorate_core::types::{RequestId, WallMs};
-use quorate_core::v2::{self, Access, Caller, Change, Event, Guarded, GuardedChange, HISTORY_EVENTS};
+use quorate_core::v2::{self, Access, Action, Caller, Change, Event, Guarded, GuardedChange, HISTORY_EVENTS};
 use quorate_testkit::v2_model::Model;
 use quorate_testkit::v2_users::Users;
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,6 +112,7 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
                 return Err(about!([op], "v2 operation {op} was answered but is not in the log"));
             }
             Some((_, Outcome::Told(got))) => judge(*op, replay.check_event(&operation.call, got))?,
+            Some((_, Outcome::Unknown)) => judge(*op, replay.check_silence(operation))?,
             _ => {}
         }
     }
@@ -194,12 +194,43 @@ impl Replay<'_> {
         Ok(())
     }
 
+    /// The event that a call waits for: the first one at or below its path, or the end of a directory above it.
+    fn first_event(&self, call: &V2Call) -> Option<&Event> {
+        let V2Call::Wait { point, from } = call else { return None };
+        let own: Vec<&str> = point.path.as_str().split_terminator('/').skip(1).collect();
+        let concerns = |event: &&Event| {
+            let changed: Vec<&str> = event.node.path.as_str().split_terminator('/').skip(1).collect();
+            match changed.strip_prefix(&own[..]) {
+                Some(below) => {
+                    below.is_empty() || (point.recursive && !below.iter().any(|name| name.starts_with('_')))
+                }
+                None => {
+                    own.starts_with(&changed)
+                        && event.node.is_directory
+                        && matches!(event.action, Action::Delete | Action::Expire)
+                }
+            }
+        };
+        self.events.range(from..).map(|(_, event)| event).filter(|event| !event.is_refresh).find(concerns)
+    }
+
+    fn check_silence(&self, operation: &Operation) -> Result<(), String> {
+        let missed =
+            self.first_event(&operation.call).filter(|event| Some(event.index) <= operation.waited_through);
+        missed.map_or(Ok(()), |event| {
+            Err(format!(
+                "({}) still waited when its member had applied {}",
+                operation.call,
+                v2_words::event(event)
+            ))
+        })
+    }
+
     fn check_event(&self, call: &V2Call, got: &Result<Event, v2::Error>) -> Result<(), String> {
-        let V2Call::Wait { point, from } = call else {
+        let V2Call::Wait { from, .. } = call else {
             return Err("got an event without waiting for one".into());
         };
-        let mut events = self.events.range(from..).map(|(_, event)| event);
-        let expected = events.find(|event| !event.is_refresh && point.matches(event));
+        let expected = self.first_event(call);
         match got {
             Ok(event) if Some(event) == expected => Ok(()),
             Ok(event) => Err(format!(

@@ -2,7 +2,7 @@
 
 use crate::clients::frontend::Frontend;
 use crate::clients::logins::{Credentials, Identity, ROOT_PASSWORD, TokenSettings, Tokens};
-use crate::clients::operators::Order;
+use crate::clients::operators::{NO_MEMBER, Order};
 use crate::clients::requests::{KEYS, LONG_LEASES};
 use crate::clients::sessions::Sessions;
 use crate::clients::timer::ClientTimer;
@@ -32,8 +32,6 @@ const ROLES: [&str; 3] = ["r0", "r1", "r2"];
 /// How many of a thousand requests for shared keys are not sent by root.
 const USERS_PERMILLE: u64 = 400;
 const PASSWORDS: [&str; 3] = ["one", "two", "three"];
-/// No member has this id.
-const NO_MEMBER: u64 = 999;
 /// The latest time of the first change.
 const BEGIN_MAX: Nanos = 25 * SECOND;
 

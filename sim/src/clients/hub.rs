@@ -43,7 +43,10 @@ impl Frontend<'_> {
         let streams = &mut self.worker(member).hub_streams;
         match request {
             HubRequest::Open { stream, responses, full } => {
-                streams.insert(stream, HubStream { responses, full, watches: BTreeMap::new(), newest: op });
+                streams.insert(
+                    stream,
+                    HubStream { responses, full, watches: BTreeMap::new(), newest: op, undrained_bytes: 0 },
+                );
                 self.feed_hub(member, HubInput::Open(stream));
             }
             HubRequest::Stream(stream, WatchStreamRequest::Create(request)) => {
@@ -61,7 +64,10 @@ impl Frontend<'_> {
                 }
             }
             HubRequest::Stream(stream, request) => self.feed_hub(member, request.input(stream)),
-            HubRequest::Drained(stream, bytes) => self.feed_hub(member, HubInput::Drained(stream, bytes)),
+            HubRequest::Drained(stream, bytes) => {
+                streams.entry(stream).and_modify(|stream| stream.undrained_bytes -= bytes);
+                self.feed_hub(member, HubInput::Drained(stream, bytes));
+            }
             HubRequest::Close(stream) => {
                 streams.remove(&stream);
                 self.feed_hub(member, HubInput::Close(stream));
@@ -107,6 +113,17 @@ impl Frontend<'_> {
     }
 
     fn after_hub(&mut self, member: usize, effects: Vec<HubEffect>) {
+        let limit_bytes = self.world.parameters.hub.stream_bytes;
+        for HubEffect { stream, response } in &effects {
+            let HubStream { undrained_bytes, newest: op, .. } = self.worker(member).hub_streams[stream];
+            if undrained_bytes >= limit_bytes && !response.events.is_empty() {
+                let text = about!(
+                    [member, op],
+                    "{member} queues more events for the stream of watch {op}, although its client has not taken {undrained_bytes} bytes, and the limit is {limit_bytes}"
+                );
+                self.world.verdict.report(Checker::Effort, text);
+            }
+        }
         for HubEffect { stream, response } in effects {
             self.send_on_stream(member, stream, response);
         }
@@ -142,6 +159,7 @@ impl Frontend<'_> {
         } else if response.created {
             stream.watches.insert(watch, stream.newest);
         }
+        stream.undrained_bytes += response.bytes();
         stream.responses.send(response);
         let Some(op) = op else {
             let text = format!("responds for watch {watch}, which is not on the stream");

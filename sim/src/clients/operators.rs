@@ -28,6 +28,9 @@ const CLIENT: u32 = 6_000;
 /// Operators ask for hashes at multiples of this revision, so that different members hash the same.
 const HASH_STEP: i64 = 64;
 
+/// No member has this id.
+pub(super) const NO_MEMBER: u64 = 999;
+
 pub(crate) const MEMBER_EXISTS: &str = "etcdserver: member ID already exist";
 pub(crate) const MEMBER_NOT_FOUND: &str = "etcdserver: member not found";
 pub(crate) const NOT_LEARNER: &str = "etcdserver: can only promote a learner member";
@@ -142,6 +145,9 @@ impl Frontend<'_> {
         let revision = world.members.process(member).view.revision().0 / HASH_STEP * HASH_STEP;
         let order = match world.rng.below(6) {
             0 if world.rng.permille(150) => Order::Download,
+            0 if world.rng.permille(500) => {
+                Order::rpc("Cluster/MemberRemove", &pb::MemberRemoveRequest { id: NO_MEMBER })
+            }
             0 => Order::rpc("Maintenance/Status", &pb::StatusRequest {}),
             1 | 2 => Order::rpc("Maintenance/HashKV", &pb::HashKvRequest { revision }),
             kind => Order::rpc("Cluster/MemberList", &pb::MemberListRequest { linearizable: kind > 3 }),

@@ -88,6 +88,8 @@ pub(crate) struct Operation {
     /// When the operation was called and when it returned, on a counter that all operations share.
     pub(crate) called: u64,
     pub(crate) ended: Option<(u64, Outcome)>,
+    /// The index of the member's tree when the client gave up, if the handler was still waiting.
+    pub(crate) waited_through: Option<u64>,
 }
 
 /// All operations of v2 clients.

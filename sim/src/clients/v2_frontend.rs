@@ -25,7 +25,16 @@ impl Frontend<'_> {
             if leaves { world.rng.long_tail(MILLISECOND, 4 * SECOND) } else { world.parameters.max_wait };
         let incarnation = world.members[member].incarnation;
         let (called, invoked) = (self.v2.next_moment(), world.now);
-        let operation = Operation { client, member, incarnation, call, invoked, called, ended: None };
+        let operation = Operation {
+            client,
+            member,
+            incarnation,
+            call,
+            invoked,
+            called,
+            ended: None,
+            waited_through: None,
+        };
         self.v2.ops.insert(op, operation);
         let latency = world.client_latency();
         world.after(latency, ClientTimer::V2Request { member, op });
@@ -59,6 +68,10 @@ impl Frontend<'_> {
             return;
         }
         let Operation { member, invoked, .. } = *operation;
+        let is_waiting = self.workers.get(&member).is_some_and(|worker| worker.has_tasks(op));
+        let process = self.world.members[member].process.as_ref().filter(|_| is_waiting);
+        let view = process.map(|process| &process.view).filter(|view| view.check_not_diverged().is_ok());
+        self.v2.ops.get_mut(&op).expect("just seen").waited_through = view.map(|view| view.v2_index());
         self.world.after(0, ClientTimer::Leave { member, op });
         if !leaves {
             self.events.push_back(ClientEvent::Unanswered { member, op, invoked });

@@ -66,6 +66,8 @@ pub struct HubStream {
     /// The operation of each open watch, and of the newest request to create one.
     pub watches: BTreeMap<WatchId, OpId>,
     pub newest: OpId,
+    /// The bytes that the hub has sent, and the handler has not reported as taken.
+    pub undrained_bytes: usize,
 }
 
 impl Worker {

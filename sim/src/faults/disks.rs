@@ -337,6 +337,30 @@ impl Inject for Wipe {
     }
 }
 
+/// From now on, the disk of the member is near its reserve. This deserves a warning, and nothing else.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LowDisk {
+    pub member: usize,
+}
+
+impl Inject for LowDisk {
+    const CLASS: FaultClass = FaultClass::new("LowDisk", "the member was running");
+
+    fn draw(schedule: &mut Schedule) {
+        schedule.add_to_some(300, |member, _| Self { member });
+    }
+
+    fn describe(&self) -> Text {
+        let Self { member } = *self;
+        about!([member], "the disk of {member} gets near its reserve")
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        scene.mattered_if(Self::CLASS, scene.members[self.member].process.is_some());
+        scene.change(self.member, |host| host.has_low_disk = true);
+    }
+}
+
 /// The process dies, and for `ms` after its restart some of its files cannot be opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Shortage {

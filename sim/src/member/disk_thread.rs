@@ -17,6 +17,7 @@ use quorate_testkit::disk::DiskError;
 /// Reads in a thousand that fail, see [`crate::setting::parameters::Parameters::fails_log_reads`].
 const FAILED_READS: u64 = 100;
 const FULL: FileSystem = FileSystem { total_bytes: 1 << 30, free_bytes: 0 };
+const LOW: FileSystem = FileSystem { total_bytes: 1 << 30, free_bytes: 400 << 20 };
 
 impl Hosts<'_> {
     pub fn on_wal_work(&mut self, member: usize, work: WalWork) {
@@ -134,13 +135,14 @@ impl Hosts<'_> {
             .send_to_log_half(member, LogInput::Wal(WalDone::Failed("the simulated disk failed".into())));
     }
 
-    /// A member measures its disk only from the beginning of an [`Illness::FullDisk`] on.
+    /// A member measures its disk only once the disk is low, or an [`Illness::FullDisk`] has begun.
     pub fn measure_disk(&mut self, member: usize) {
         let host = &mut self.world.members[member];
         let is_full = host.faults.illness == Some(Illness::FullDisk);
-        host.measures_disk |= is_full;
+        host.measures_disk |= is_full || host.has_low_disk;
         if host.measures_disk {
-            let disk = if is_full { FULL } else { FileSystem::UNLIMITED };
+            let roomy = if host.has_low_disk { LOW } else { FileSystem::UNLIMITED };
+            let disk = if is_full { FULL } else { roomy };
             self.world.send_to_log_half(member, LogInput::Disk(DiskSpace { state: disk, wal: disk }));
         }
     }

@@ -61,6 +61,7 @@ pub struct Member {
     pub running_since: Option<Nanos>,
     pub faults: HostFaults,
     pub measures_disk: bool,
+    pub has_low_disk: bool,
     /// Extra time for the next sync.
     pub stall: Nanos,
     /// The disk was replaced by an empty one. Members that know that this member ran reject it.

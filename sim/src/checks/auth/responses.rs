@@ -9,6 +9,7 @@ use crate::clients::event::CallEvent;
 use crate::clients::logins::{NOT_ENABLED, OLD_TOKEN};
 use crate::clients::rpc::decode;
 use crate::engine::checker::Checker;
+use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::text::about;
 use bytes::Bytes;
 use quorate_checker::history::OpId;
@@ -20,6 +21,8 @@ use tonic::Code;
 
 /// With a tiny budget, a longer request may wait for memory before it is authenticated.
 const PROMPT_BYTES_MAX: usize = 16 << 10;
+
+const PROMPT_MAX: Nanos = 100 * MILLISECOND;
 
 /// Only a caller with the permission of root may get these errors.
 const ADMITTED: [&str; 2] = ["etcdserver: member not found", "etcdserver: bad leader transferee"];
@@ -61,6 +64,7 @@ struct Request {
     caller: Option<Caller>,
     /// The oldest state that may decide.
     since: LogIndex,
+    sent: Nanos,
     /// As in etcd, locks and elections keep the text of an error, but not always its code.
     is_relayed: bool,
 }
@@ -121,6 +125,7 @@ impl Responses {
                     need,
                     caller,
                     since,
+                    sent: cluster.now,
                     is_relayed: call.path.starts_with("/v3"),
                 });
             }
@@ -147,6 +152,13 @@ impl Responses {
         let Some(call) = self.calls.get_mut(&op) else { return };
         let watch = call.is_watch().then(|| decode::<pb::WatchResponse>(message.clone()));
         let id = watch.as_ref().map_or(0, |watch| watch.watch_id);
+        // Behind a slow client, a request waits for an unknown time before it is authenticated.
+        if let Some(request) =
+            call.waiting.front_mut().filter(|of| watch.is_some() && of.sent + PROMPT_MAX < cluster.now)
+        {
+            request.caller = None;
+            call.token.iter().for_each(|token| self.tokens.forget(token));
+        }
         if let Some(watch) = watch.as_ref().filter(|watch| watch.canceled) {
             let request = if watch.created { call.waiting.pop_front() } else { call.answered.remove(&id) };
             let error = watch.cancel_reason.strip_prefix("rpc error: code = ");
@@ -176,7 +188,7 @@ impl Responses {
         cluster: &ClusterView,
         history: &History,
         (member, op): (usize, OpId),
-        Request { need, caller, since, is_relayed }: &Request,
+        Request { need, caller, since, is_relayed, .. }: &Request,
         result: Result<&Bytes, (&str, &str)>,
     ) {
         let (Some(caller), Some(until)) = (*caller, applied(cluster, member)) else { return };

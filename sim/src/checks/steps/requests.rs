@@ -6,7 +6,8 @@ use crate::recording::words;
 use quorate_core::command::RequestError;
 use quorate_core::member::{Body, LocalRequestId, LogEffect, LogInput, MemberReply, ToLogHalf, ToStateHalf};
 use quorate_core::types::{MemberId, Monotonic, Term};
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// A half may check the deadlines of many requests together, and so notice one a little late.
 pub(super) const DEADLINE_SLACK: Duration = Duration::from_millis(100);
@@ -110,7 +111,9 @@ impl Requests {
                 self.stored_bytes = size.stored_bytes;
                 self.knows_disk |= alarms.disk.is_some();
             }
-            Some(LogInput::Disk(_)) => self.knows_disk = true,
+            Some(LogInput::Disk(space)) => {
+                self.knows_disk |= space.state.free_bytes < space.state.least_reserve()
+            }
             _ => {}
         }
     }
