@@ -5,6 +5,7 @@
 pub mod auth;
 pub mod check;
 pub mod cluster_time;
+pub mod compaction;
 pub mod counters;
 pub mod digests;
 pub mod effort;
@@ -44,6 +45,7 @@ use quorate_core::types::{LogIndex, RequestId, Revision};
 fn all(world: &World) -> Vec<Box<dyn Check>> {
     vec![
         Box::<cluster_time::ClusterTimeCheck>::default(),
+        Box::<compaction::CompactionCheck>::default(),
         Box::<digests::DigestChecks>::default(),
         Box::<effort::EffortChecks>::default(),
         Box::<errors::ErrorChecks>::default(),
