@@ -37,7 +37,7 @@ inject::faults! {
     lost_states::{LoseStates},
     memory_rot::{MemoryRot},
     network::{Bridge, Chain, DelayTail, Duplicate, Loss, OneWay, Reorder, Star, Symmetric},
-    old_copy::{OldCopy},
+    old_copy::{LateDismissal, OldCopy},
     operator::{Reconfigure},
     processes::{Kill, KillAll, KillTogether, Pause, SlowCpu, Stutter, Tiny},
     requests::{Compaction, Inspect},

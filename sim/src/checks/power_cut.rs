@@ -112,7 +112,8 @@ fn start(cluster: &ClusterView, member: usize, moment: Moment) -> Result<(), Str
         log.before.index,
         log.planner.end().index
     );
-    if moment == Moment::Deletion {
+    // A damaged row may still be in the synced state when the running one has lost it.
+    if moment == Moment::Deletion && !store.has_rot() {
         let limits = MachineLimits {
             checked_bytes: u64::MAX,
             feature_level: FeatureLevel(u32::MAX),

@@ -9,11 +9,12 @@ use crate::engine::randomness::{Purpose, Rng, bytes};
 use crate::engine::text::{Text, about};
 use crate::faults::Fault;
 use crate::faults::inject::{Inject, Script};
-use crate::faults::scene::Scene;
-use crate::faults::schedule::ScheduledFault;
+use crate::faults::scene::{Action, Scene};
+use crate::faults::schedule::{Schedule, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::event::Event;
 use crate::member::handshake::check_hello;
+use quorate_core::cluster::admission::Dismissal;
 use quorate_core::types::LogIndex;
 use quorate_core::wal::Recovery;
 use quorate_testkit::disk::SimDisk;
@@ -138,5 +139,31 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
             at_ms,
             fault: Fault::OldCopy(OldCopy { member, down_ms: rng.between(1_000, 6_000) }),
         });
+    }
+}
+
+/// A peer calls the member an old copy, but the member has received the missing entry since its hello.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LateDismissal {
+    pub member: usize,
+}
+
+impl Inject for LateDismissal {
+    const CLASS: FaultClass = FaultClass::new("LateDismissal", "the member was running");
+
+    fn draw(schedule: &mut Schedule) {
+        schedule.add_to_some(300, |member, _| Self { member });
+    }
+
+    fn describe(&self) -> Text {
+        let Self { member } = *self;
+        about!([member], "{member} is dismissed for the lack of an entry that it has")
+    }
+
+    fn begin(&self, scene: &mut Scene) {
+        let Some(process) = &scene.members[self.member].process else { return };
+        let dismissal = Dismissal::OldCopy(process.view.applied());
+        scene.mattered_if(Self::CLASS, true);
+        scene.act(Action::Dismiss(self.member, dismissal));
     }
 }

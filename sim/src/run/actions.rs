@@ -11,6 +11,7 @@ use crate::member::members::index_of;
 use crate::member::timer::HostTimer;
 use crate::member::world::World;
 use crate::run::rooms::Rooms;
+use quorate_core::member::LogInput;
 
 /// For this time after a compaction, rejected reads and watches count as its effect.
 const COMPACTION_MATTERS: Nanos = 5 * SECOND;
@@ -71,6 +72,9 @@ pub(super) fn execute(rooms: &mut Rooms, world: &mut World, actions: Vec<Action>
                 }
             }
             Action::StopServing(member) => rooms.with_clients(world, |clients| clients.stop_serving(member)),
+            Action::Dismiss(member, dismissal) => {
+                world.send_to_log_half(member, LogInput::Dismissed(dismissal))
+            }
             Action::Inspect(member) => inspect(world, member),
             Action::Continue { delay: None, step } => rooms.play(world, step.item, step.run),
             Action::Continue { delay: Some(delay), step } => world.after(delay, step),

@@ -130,7 +130,9 @@ impl LivenessChecks {
     /// From now on there must be a leader, and every running member must accept a write in time.
     pub fn require_service(&mut self, world: &mut World, sessions: &mut Sessions) {
         let led = world.members.alive().filter(|member| world.members[*member].leads()).count();
-        if led == 0 {
+        // A hand-over to a member with a higher priority leaves the cluster without a leader for a moment.
+        let is_handing_over = world.yielded.is_some_and(|at| world.now < at + world.parameters.election);
+        if led == 0 && !is_handing_over {
             let text =
                 format!("no leader within {TIMEOUTS_MAX} election timeouts after all faults were healed");
             world.verdict.report(Checker::Liveness, text);
