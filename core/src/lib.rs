@@ -29,7 +29,7 @@ macro_rules! test_assert {
     };
 }
 
-/// A threshold that no client may notice, such as the size of a batch: `knob!(NAME, SMALL)` is the constant `NAME`.
+/// A threshold that no guarantee depends on, such as the size of a batch: `knob!(NAME, SMALL)` is the constant `NAME`.
 /// Only in some runs of the simulator, it is `SMALL`, so that their few keys cross the threshold, too.
 #[cfg(not(feature = "test-hooks"))]
 #[macro_export]

@@ -31,7 +31,7 @@ inject::faults! {
     auto_join::{AutoJoin},
     clocks::{ClockDrift, ClockOffset, ClockStep, ClockStrobe, LeaseDrift},
     directories::{Mislay},
-    disks::{ApplyReadError, BitRot, DiskFull, FsyncError, HubReadError, JournalRot, LogRot, LoseSync, LowDisk,  ReadError, RowRot, Shortage, SlowDisk, Wipe},
+    disks::{ApplyReadError, BitRot, DiskFull, FsyncError, HubReadError, JournalRot, LogRot, LoseSync, LowDisk, ReadError, RowRot, Shortage, SlowDisk, Wipe},
     illness::{Ill},
     leaders::{Storm, Transfer},
     lost_states::{LoseStates},

@@ -1,4 +1,4 @@
-//! Invariants the history of a run against the order of the committed log.
+//! Checks the history of a run against the order of the committed log.
 
 use crate::checks::invariants::Invariants;
 use crate::checks::v2;

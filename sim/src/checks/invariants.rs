@@ -255,7 +255,7 @@ impl Invariants {
         }
     }
 
-    /// Invariants a message that leaves a member.
+    /// Checks a message that leaves a member.
     fn on_sent(&mut self, member: usize, reported: WriteNumber, envelope: &Envelope) {
         if self.strangers.contains(&member) {
             return;

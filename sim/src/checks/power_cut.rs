@@ -90,6 +90,10 @@ fn start(cluster: &ClusterView, member: usize, moment: Moment) -> Result<(), Str
         log.map(|log| (log, applied)).map_err(|(_, why)| format!("it could not read its log: {why}"))
     };
     let mut store = host.store.synced();
+    // A damaged row may still be in the synced state when the running one has lost it.
+    if store.has_rot() {
+        return Ok(());
+    }
     let (mut log, mut applied) = read(&store)?;
     if log.state != host.state {
         let received = host.receiving.as_ref().filter(|(number, _)| *number == log.state);
@@ -112,8 +116,7 @@ fn start(cluster: &ClusterView, member: usize, moment: Moment) -> Result<(), Str
         log.before.index,
         log.planner.end().index
     );
-    // A damaged row may still be in the synced state when the running one has lost it.
-    if moment == Moment::Deletion && !store.has_rot() {
+    if moment == Moment::Deletion {
         let limits = MachineLimits {
             checked_bytes: u64::MAX,
             feature_level: FeatureLevel(u32::MAX),

@@ -1,7 +1,7 @@
 //! Judges each decision of a member in the step that makes it, from the inputs that the member has had.
 //!
-//! These checks know no faults and excuse none. Each keeps its own record of one process, so a wrong vote or
-//! commit is a violation even if it never does harm.
+//! These checks know no faults, and excuse only a suspected clone that ignores its peers. Each keeps its own
+//! record of one process, so a wrong vote or commit is a violation even if it never does harm.
 //!
 //! A rule here states a promise: safety, the order of durability, a configured limit, or a generous deadline.
 //! It must still hold if `core` changes its batches, pauses or retries.

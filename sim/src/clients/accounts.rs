@@ -53,8 +53,8 @@ impl Accounts {
         self.rng.between(SECOND, BEGIN_MAX)
     }
 
-    /// Lock calls (`None`), requests for other than shared keys, leases and compactions, and all requests after the faults are
-    /// sent by root.
+    /// Lock calls (`None`), requests for other than shared keys, leases and compactions, and all requests
+    /// after the faults are sent by root.
     fn draw_identity(&mut self, world: &World, request: Option<&Request>) -> Identity {
         let is_shared = request.is_some_and(|request| match *request {
             Request::LeaseGrant { lease, .. } => lease < LONG_LEASES,

@@ -202,7 +202,8 @@ fn queue_at(backend: &SimBackend, revision: Revision) -> Option<Vec<EncodedKeyVa
     Some(backend.current().range(&range).ok()?.kvs)
 }
 
-/// Reports whenever an observer has not heard of the current leader for a second. `told`: the revisions of its newest key.
+/// Reports whenever an observer has not heard of the current leader for a second. `told`: the revisions of
+/// its newest key.
 async fn miss_leader(backend: &SimBackend, call: LockCall, told: (Revision, Revision)) -> Infallible {
     // The first response needs a leader, and a member that has caught up.
     if call.step != LockStep::Observe || told.0 == Revision(0) {

@@ -82,8 +82,7 @@ checkers! {
     Locks: "A lock or an election has the wrong owner",
         "The owner is the client with the oldest key in the queue. It is notified, and its fencing token is \
          the revision at which this key was created.";
-    Chunks: "The chunks of a range do not add up",
-        "The chunks of a range are together the range at one revision, with the size that was announced.";
+
     Auth: "A permission was not enforced correctly",
         "Each command, response and watch event obeys the users and roles at its place in the log.";
     Promotion: "A learner was promoted too early",

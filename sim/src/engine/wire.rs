@@ -64,7 +64,10 @@ impl Wire {
             bytes = &bytes[length..];
             has_begun =
                 has_begun || self.buffer.skip(prefix).expect("a connection begins with the known bytes");
-            while has_begun {
+            if !has_begun {
+                continue;
+            }
+            loop {
                 match self.buffer.take(FRAME_BYTES) {
                     Ok((frame, _)) => frames.push(frame),
                     Err(FrameError::Short { needed }) => {

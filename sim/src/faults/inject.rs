@@ -21,8 +21,8 @@ pub(crate) trait Inject {
     /// Called at the time of the fault.
     fn begin(&self, scene: &mut Scene);
 
-    /// Adds the fault to the schedules of some seeds, see [`Schedule::add_to_some`]. The nemesis itself draws the faults
-    /// that it must coordinate with others.
+    /// Adds the fault to the schedules of some seeds, see [`Schedule::add_to_some`]. The nemesis itself draws
+    /// the faults that it must coordinate with others.
     fn draw(schedule: &mut Schedule) {}
 
     /// Called before the run begins, for a [`Script`] that must see earlier events.

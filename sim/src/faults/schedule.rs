@@ -161,8 +161,8 @@ impl Schedule {
         Parameters::draw(&self.outline())
     }
 
-    /// Adds a fault of a random member to `permille` of a thousand runs. Each class of faults has its own random numbers, so
-    /// a new fault does not change the others.
+    /// Adds a fault of a random member to `permille` of a thousand runs. Each class of faults has its own
+    /// random numbers, so a new fault does not change the others.
     pub(crate) fn add_to_some<F: Inject + Into<Fault>>(
         &mut self,
         permille: u64,

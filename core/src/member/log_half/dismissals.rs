@@ -64,8 +64,8 @@ impl LogHalf {
         self.cloned.length(now.monotonic, timeout) >= timeout * CLONED_TIMEOUTS
     }
 
-    /// Whether peers keep calling this process a clone. Such a process must ignore its peers. One of them may have met it first, and after its acknowledgements, the
-    /// original would count as an old copy.
+    /// Whether peers keep calling this process a clone. Such a process must ignore its peers. One of them may
+    /// have met it first, and after its acknowledgements, the original would count as an old copy.
     #[must_use]
     pub fn may_be_clone(&self, now: Monotonic) -> bool {
         let timeout = self.consensus.election_timeout();
