@@ -17,7 +17,7 @@ jobs:
   advisories:
     runs-on: ubuntu-latest
     timeout-minutes: 30
-    container: rust:bookworm
+    container: rust:1.95.0-bookworm
     steps:
       - uses: actions/checkout@v5
         with:

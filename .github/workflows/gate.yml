@@ -4,7 +4,6 @@ on:
   push:
     branches: ["**"]
   pull_request:
-  workflow_call: # for a release
 
 permissions:
   contents: read
@@ -19,7 +18,7 @@ jobs:
     timeout-minutes: 90
     container:
       # Tests use Debian 12's packages of etcd 3.4 and Chromium.
-      image: rust:bookworm
+      image: rust:1.95.0-bookworm
       # Tests create namespaces, mounts and control groups. `--init` reaps the members that they kill.
       options: --privileged --init --shm-size 1g
     steps:

@@ -1,79 +1,70 @@
-# A tag builds and publishes a release. A run by hand only builds the files. See "Releases" in CONTRIBUTING.md.
+# A tag builds a release, and publishes it once its files have passed `.ci/run all`. See "Releases" in CONTRIBUTING.md.
 name: release
 
 on:
   push:
     tags: ["v[0-9]*"]
-  workflow_dispatch:
 
 permissions:
   contents: read
 
-env:
-  TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
-  IMAGE_REPOSITORY: ${{ vars.REGISTRY && format('{0}/quorate', vars.REGISTRY) || '' }}
-
 jobs:
-  gate:
-    uses: ./.github/workflows/gate.yml
-
-  build:
-    runs-on: ubuntu-latest
-    timeout-minutes: 120
-    container:
-      # gate.yml explains the image and the options.
-      image: rust:bookworm
-      options: --privileged --init --shm-size 1g
-    # No step uses a cache, because other workflows can write to it.
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: azure/setup-helm@v4
-        with:
-          version: v4.2.0
-      - run: apt-get update -qq && apt-get install -y -qq iproute2 jq python3-venv qemu-user-static systemd umoci
-      - run: .ci/run advisories
-      - run: packaging/release
-      - run: packaging/try
-      - run: packaging/try-images
-      - uses: actions/upload-artifact@v4
-        with:
-          name: release
-          path: target/packages/release
-          if-no-files-found: error
-          overwrite: true
+  all:
+    uses: ./.github/workflows/all.yml
 
   # Only this job may write, and it runs no code of the repository or of its dependencies.
   publish:
-    if: github.event_name == 'push'
-    needs: [gate, build]
+    needs: all
     runs-on: ubuntu-latest
     timeout-minutes: 30
     permissions:
+      attestations: write
       contents: write
+      id-token: write
       packages: write
+    env:
+      TAG: ${{ github.ref_name }}
     steps:
       - uses: actions/download-artifact@v4
         with:
           name: release
       - run: sha256sum --check SHA256SUMS
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-checksums: SHA256SUMS
       - name: Push the images and the chart
-        if: vars.REGISTRY
+        id: push
         env:
           REGISTRY: ${{ vars.REGISTRY }}
           LOGIN: ${{ vars.REGISTRY_USER || github.actor }}
           PASSWORD: ${{ secrets.REGISTRY_PASSWORD || !vars.REGISTRY_USER && github.token || '' }}
         run: |
           buildah login --username "$LOGIN" --password-stdin "${REGISTRY%%/*}" <<<"$PASSWORD"
-          buildah manifest create images
-          for image in *.oci.tar; do buildah manifest add images "oci-archive:$PWD/$image"; done
-          buildah manifest push --all images "docker://$IMAGE_REPOSITORY:${TAG#v}"
+          push() { # push NAME ARCHIVE..
+            local repository archive
+            repository=$(tar -xOf "$2" manifest.json | jq -r '.[0].RepoTags[0]')
+            buildah manifest create "$1"
+            for archive in "${@:2}"; do buildah manifest add "$1" "oci-archive:$PWD/$archive"; done
+            buildah manifest push --all --digestfile "$RUNNER_TEMP/digest" "$1" "docker://$repository"
+            echo "$1=${repository%:*}" >>"$GITHUB_OUTPUT"
+            echo "$1-digest=$(cat "$RUNNER_TEMP/digest")" >>"$GITHUB_OUTPUT"
+          }
+          push image quorate-[0-9]*.oci.tar
+          push kubeadm quorate-kubeadm-*.oci.tar
           helm registry login --username "$LOGIN" --password-stdin "${REGISTRY%%/*}" <<<"$PASSWORD"
           helm push "quorate-${TAG#v}.tgz" "oci://$REGISTRY/charts"
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-name: ${{ steps.push.outputs.image }}
+          subject-digest: ${{ steps.push.outputs.image-digest }}
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-name: ${{ steps.push.outputs.kubeadm }}
+          subject-digest: ${{ steps.push.outputs.kubeadm-digest }}
       - name: Create a draft of the release
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
-        run: gh release create "$TAG" --draft --verify-tag --title "Quorate ${TAG#v}" --notes-file NOTES.md ./*
+        run: |
+          [[ $TAG == *-* ]] && is_candidate=true || is_candidate=false
+          gh release create "$TAG" --draft --prerelease="$is_candidate" --verify-tag --title "Quorate ${TAG#v}" --notes-file NOTES.md ./*

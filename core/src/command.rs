@@ -1,11 +1,14 @@
 //! Commands, their replies, and the errors that clients receive.
 //!
-//! Commands are stored in the log inside a versioned frame (see [`crate::storage::codec`]). New fields and variants
-//! may only be added at the end, and such an addition needs a new format version.
+//! Commands are stored in the log inside a versioned frame (see [`crate::storage::codec`]). A new variant goes at
+//! the end. A new field goes into the header, so that commands without it keep their bytes. Both need a new
+//! feature level: see [`Command::feature_level`].
 
+#[cfg(feature = "later-release")]
+mod later_release;
 pub mod limit;
 
-use crate::cluster::feature_level::LevelAnnouncement;
+use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::cluster::lineage::LineageStep;
 use crate::command::limit::Limit;
 use crate::kv::auth::{AuthChange, AuthError};
@@ -57,6 +60,21 @@ pub enum Command {
     Import(ImportStep),
     /// Names a new history of the data.
     Lineage(LineageStep),
+    /// An operator raises the feature level of the cluster, and gives up the return to an earlier release.
+    FinalizeUpgrade(FeatureLevel),
+}
+
+impl Command {
+    /// The level that the cluster must have reached before a member proposes this command. A member of an
+    /// earlier release could not decode it, and would stop.
+    #[must_use]
+    pub fn feature_level(&self) -> FeatureLevel {
+        #[cfg(feature = "later-release")]
+        if !later_release::positions(self).is_empty() {
+            return later_release::LEVEL;
+        }
+        FeatureLevel::FIRST
+    }
 }
 
 /// A step of a cluster that has started from files, see [`crate::machine::ImportCheck`]. It has no effect once
@@ -360,6 +378,8 @@ pub enum RequestError {
     /// The target of a leadership transfer is not a voter.
     BadLeaderTransferee,
     // The cluster cannot serve the request now.
+    /// The request needs a feature level that the cluster has not reached.
+    UpgradeNotFinalized,
     /// The request would add data beyond the quota, or while the alarm NOSPACE is raised.
     NoSpace,
     /// The alarm CORRUPT is raised.

@@ -247,13 +247,9 @@ impl<R: StateReader> Machine<R> {
         let member = self.member();
         let newest = self.limits.feature_level;
         let is_member = self.view.configuration.contains(member);
-        (is_member && self.view.levels.of(member) != newest).then_some(LevelAnnouncement { member, newest })
-    }
-
-    /// The newest feature level that this release supports.
-    #[must_use]
-    pub fn feature_level(&self) -> FeatureLevel {
-        self.limits.feature_level
+        let is_first_start = self.applier.own_requests.1 == Incarnation(1);
+        let announcement = LevelAnnouncement { member, newest, is_first_start };
+        (is_member && self.view.levels.of(member) != newest).then_some(announcement)
     }
 
     /// The configuration stored with the applied index; `None` in a fresh store.

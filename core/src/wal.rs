@@ -13,7 +13,6 @@ pub use planner::Planner;
 pub use record::{RECORDS_START, WAL_VERSION, is_blank, segment_file_name};
 pub use recovery::Recovery;
 
-use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::cluster::lineage::{KeptLog, LineageStep, NewLineage};
 use crate::command::{BumpRevision, Command, encode_command};
 use crate::kv::mvcc::hash::RunningHash;
@@ -154,20 +153,11 @@ impl Recovered {
     /// everything below, unless it is 0. [`crate::cluster::survivors::continue_alone`] checks first whether the
     /// member can do this.
     ///
-    /// `level` is the newest feature level of this release. The last announcement of this member may come
-    /// from a later release, and the member alone decides the level of the new cluster.
-    ///
     /// Another member that starts again with its old data may have committed different entries. It still
     /// belongs to the old cluster, so members of the new one reject it from the first moment on. The new
     /// cluster id is written first. So if only some of these records reach the disk, the member has already
     /// left the old cluster, and the operator can repeat the step.
-    pub(crate) fn leave_others(
-        &mut self,
-        peer_urls: Vec<String>,
-        bump_revision: i64,
-        level: FeatureLevel,
-        lineage: NewLineage,
-    ) {
+    pub(crate) fn leave_others(&mut self, peer_urls: Vec<String>, bump_revision: i64, lineage: NewLineage) {
         let member = self.identity.member;
         let kept = KeptLog { cluster: self.identity.cluster, end: self.planner.end() };
         // With the old id, a member that was left behind could connect with a higher term and different
@@ -181,7 +171,6 @@ impl Recovered {
         test_assert!(self.term > self.planner.end().term, "the old cluster has entries of this term");
         // This entry is first, so that a repeated recovery never takes a new entry for one of the old cluster.
         self.push_command(&Command::Lineage(LineageStep::Recover(lineage, kept)));
-        self.push_command(&Command::AnnounceLevel(LevelAnnouncement { member, newest: level }));
         // Clients may have seen revisions that only the lost members had. Without the bump, new writes reuse
         // these revisions, and a client that resumes its watch misses them.
         if bump_revision > 0 {

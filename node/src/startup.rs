@@ -323,6 +323,7 @@ fn log_start(config: &Config, directory: &DataDir, clients: &[Endpoint]) {
         target: "quorate",
         name = config.name,
         version = env!("CARGO_PKG_VERSION"),
+        commit = quorate_config::release::commit(),
         etcd_version = quorate_config::flags::ETCD_VERSION,
         "starting; the data directory is {}. To write a key, run: quorate put --endpoints={endpoint} \
          greeting hello",

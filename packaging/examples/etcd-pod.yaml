@@ -15,7 +15,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: etcd
-      image: quorate:0.1.0
+      image: quorate:0.1.0-rc.1
       command:
         - etcd
         - --advertise-client-urls=https://10.0.0.1:2379

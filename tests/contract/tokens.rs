@@ -5,9 +5,12 @@ use super::{
     auth::{INVALID_TOKEN, assert_denied, auth_revision, enable_auth, new_password, role, root_and_alice},
     start,
 };
-use base64::{Engine as _, prelude::BASE64_STANDARD};
+use base64::{
+    Engine as _,
+    prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
+};
 use harness::prelude::*;
-use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use ring::signature::Ed25519KeyPair;
 use serde_json::json;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -66,23 +69,26 @@ async fn members_with_only_a_public_key_accept_external_tokens() -> Result<()> {
     let revision = auth_revision(&cluster).await?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let pem = include_str!("../../web/tests/keys/ed25519.pem").lines().filter(|line| !line.starts_with('-'));
-    let key = EncodingKey::from_ed_der(&BASE64_STANDARD.decode(pem.collect::<String>())?);
+    let key = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&BASE64_STANDARD.decode(pem.collect::<String>())?);
+    let key = key.ok().context("the key is invalid")?;
     let sign = |name: &str, revision: u64, end: u64| {
         let claims = json!({ "username": name, "revision": revision, "exp": end });
-        jsonwebtoken::encode(&Header::new(Algorithm::EdDSA), &claims, &key)
+        let parts = [json!({ "alg": "EdDSA", "typ": "JWT" }), claims];
+        let message = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(key.sign(message.as_bytes())))
     };
     let read = async |token: &str| cluster.with_token(token).get("a").await;
     let later = now + 3_600;
-    let alice = sign("alice", revision, later)?;
+    let alice = sign("alice", revision, later);
     cluster.with_token(&alice).set("a", "v").await?;
     read(&alice).await?;
     let (_, created) = cluster.watch(message::watch("a", "")).await?;
     assert!(created.canceled, "a watch without a token was accepted");
     let bearer = format!("Bearer {alice}");
     assert_eq!(cluster.post_with("/v3/kv/range", ("authorization", &bearer), r#"{"key":"YQ=="}"#)?.0, 200);
-    assert_rejected(read(&sign("alice", revision, now - 1)?).await, Code::Unauthenticated, INVALID_TOKEN);
-    assert_invalid(read(&sign("alice", revision - 1, later)?).await, OLD);
-    assert_denied(read(&sign("nobody", revision, later)?).await);
+    assert_rejected(read(&sign("alice", revision, now - 1)).await, Code::Unauthenticated, INVALID_TOKEN);
+    assert_invalid(read(&sign("alice", revision - 1, later)).await, OLD);
+    assert_denied(read(&sign("nobody", revision, later)).await);
     let forged = format!("{}AAAA", &alice[..alice.len() - 4]);
     assert_rejected(read(&forged).await, Code::Unauthenticated, INVALID_TOKEN);
     Ok(())

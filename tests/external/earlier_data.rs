@@ -1,9 +1,10 @@
-//! Data directories of earlier releases, which this release must open with all their content.
+//! The data of earlier releases, which this release must open with all its content.
 //!
-//! `tests/releases` has an archive for each release, plain and encrypted, and the expected answers. The tests
-//! need tar and xz.
+//! `tests/releases` has a folder for each release, with the expected answers and with archives, plain and encrypted.
+//! A backup and a snapshot stay for ever. The data directory stays until the second minor release after it. The
+//! tests need tar and xz.
 
-use harness::prelude::*;
+use harness::{backup, prelude::*};
 use serde_json::{Value, json};
 use std::{
     fs,
@@ -11,6 +12,7 @@ use std::{
     process::Command,
 };
 
+const ANSWERS: &str = "answers.json";
 /// A new value of this key is written after the data was opened.
 const PROBE: &str = "cHJvYmU=";
 /// Requests that change the data, in order, as paths and bodies of the JSON API. Keys and values are in
@@ -62,13 +64,16 @@ fn releases() -> PathBuf {
 }
 
 #[tokio::test]
-async fn this_release_opens_the_data_of_all_earlier_releases() -> Result<()> {
-    let mut answers = harness::files::list(&releases())?;
-    answers.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
-    assert!(!answers.is_empty(), "tests/releases has no release");
-    for path in answers {
+async fn this_release_opens_the_data_of_earlier_releases() -> Result<()> {
+    let folders = fs::read_dir(releases())?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    let has_directory = |folder: &Path| Path::new(&archive(folder, "data", false)).exists();
+    assert!(folders.iter().any(|folder| has_directory(folder)), "tests/releases has no data directory");
+    for folder in &folders {
         for encrypted in [false, true] {
-            open(&path, encrypted).await.with_context(|| archive(&path, encrypted))?;
+            if has_directory(folder) {
+                open(folder, encrypted).await.with_context(|| archive(folder, "data", encrypted))?;
+            }
+            restore(folder, encrypted).await.with_context(|| archive(folder, "backup", encrypted))?;
         }
     }
     Ok(())
@@ -78,54 +83,99 @@ async fn this_release_opens_the_data_of_all_earlier_releases() -> Result<()> {
 #[tokio::test]
 async fn this_release_opens_archives_of_its_own_data() -> Result<()> {
     let temporary = tempfile::tempdir()?;
-    let folder =
+    let root =
         std::env::var_os("QUORATE_SAVE_RELEASE").map_or_else(|| temporary.path().into(), |_| releases());
-    let path = folder.join(format!("{}.json", env!("CARGO_PKG_VERSION")));
-    let (plain, encrypted) = (save(&path, false).await?, save(&path, true).await?);
+    let folder = root.join(env!("CARGO_PKG_VERSION"));
+    fs::create_dir_all(&folder)?;
+    let (plain, encrypted) = (save(&folder, false).await?, save(&folder, true).await?);
     assert_eq!(encrypted, plain);
-    fs::write(&path, format!("{plain:#}\n"))?;
-    open(&path, false).await?;
-    open(&path, true).await
-}
-
-/// The path of the archive that belongs to a file with answers.
-fn archive(answers: &Path, encrypted: bool) -> String {
-    format!("{}{}.tar.xz", answers.with_extension("").display(), if encrypted { "-encrypted" } else { "" })
-}
-
-/// Packs a data directory of this release, and returns its answers.
-async fn save(path: &Path, encrypted: bool) -> Result<Value> {
-    let mut cluster = prepare(encrypted)?;
-    let member = &mut cluster.members[0];
-    member.start().await?;
-    for (path, body) in CONTENT {
-        ask(member, None, path, body)?;
+    fs::write(folder.join(ANSWERS), format!("{plain:#}\n"))?;
+    for encrypted in [false, true] {
+        open(&folder, encrypted).await?;
+        restore(&folder, encrypted).await?;
     }
+    Ok(())
+}
+
+fn archive(folder: &Path, name: &str, encrypted: bool) -> String {
+    format!("{}/{name}{}.tar.xz", folder.display(), if encrypted { "-encrypted" } else { "" })
+}
+
+fn pack(archive: &str, folder: &Path, names: &[&str]) -> Result<()> {
+    let mut tar = Command::new("tar");
+    tar.args(["--sparse", "--owner=0", "--group=0", "--numeric-owner", "-cJf", archive, "-C"]);
+    programs::output(tar.arg(folder).args(names)).map(drop)
+}
+
+fn unpack(archive: &str, folder: &Path) -> Result<()> {
+    fs::create_dir_all(folder)?;
+    programs::output(Command::new("tar").args(["-xJf", archive, "-C"]).arg(folder)).map(drop)
+}
+
+fn expected(folder: &Path) -> Result<Value> {
+    Ok(serde_json::from_str(&fs::read_to_string(folder.join(ANSWERS))?)?)
+}
+
+/// Packs a data directory, a backup and a snapshot of this release, and returns their answers.
+async fn save(folder: &Path, encrypted: bool) -> Result<Value> {
+    let mut cluster = prepare(encrypted)?;
+    let backup = cluster.path("backup");
+    cluster.members[0].set("--backup-to", &backup);
+    cluster.start_all().await?;
+    for (path, body) in CONTENT {
+        // Otherwise the backup would begin with a later snapshot, and have no changes.
+        if path == "v3/lease/grant" || path == "v3/kv/compaction" {
+            backup::wait_saved_by(&cluster).await?;
+        }
+        ask(&cluster.members[0], None, path, body)?;
+    }
+    backup::wait_saved_by(&cluster).await?;
+    backup::save(&cluster, &["--user=root:root"])?;
+    let member = &mut cluster.members[0];
     change_alarm(member, &log_in(member)?, "ACTIVATE")?;
     let answers = answers(member)?;
     // The newest entries are only in the log.
     member.kill()?;
-    let mut tar = Command::new("tar");
-    tar.args(["--sparse", "--owner=0", "--group=0", "-cJf", &archive(path, encrypted), "-C"]);
-    programs::output(tar.arg(&member.data_dir).arg("."))?;
+    pack(&archive(folder, "data", encrypted), &member.data_dir, &["."])?;
+    pack(&archive(folder, "backup", encrypted), cluster.folder(), &["backup", "snapshot"])?;
     Ok(answers)
 }
 
-/// Opens the data of a release, and compares and changes its content.
-async fn open(path: &Path, encrypted: bool) -> Result<()> {
-    let expected: Value = serde_json::from_str(&fs::read_to_string(path)?)?;
+/// Opens the data directory of a release, and compares and changes its content.
+async fn open(folder: &Path, encrypted: bool) -> Result<()> {
     let mut cluster = prepare(encrypted)?;
     let member = &mut cluster.members[0];
-    fs::create_dir(&member.data_dir)?;
-    programs::output(
-        Command::new("tar").args(["-xJf", &archive(path, encrypted), "-C"]).arg(&member.data_dir),
-    )?;
+    unpack(&archive(folder, "data", encrypted), &member.data_dir)?;
     member.start().await?;
     // The second start reads what this release has written.
     for start in ["first", "second"] {
-        assert_eq!(answers(member)?, expected, "after the {start} start on {}", archive(path, encrypted));
+        assert_eq!(answers(member)?, expected(folder)?, "after the {start} start on {}", folder.display());
         member.restart().await?;
     }
+    write_probe(member)
+}
+
+/// Restores the backup and the snapshot of a release, and compares and changes their content.
+async fn restore(folder: &Path, encrypted: bool) -> Result<()> {
+    for source in ["backup", "snapshot"] {
+        let mut cluster = prepare(encrypted)?;
+        unpack(&archive(folder, "backup", encrypted), cluster.folder())?;
+        let path = cluster.path(source);
+        let member = &mut cluster.members[0];
+        backup::restore(&member.binary, &path, member)?;
+        member.start().await?;
+        let [mut found, mut expected] = [answers(member)?, expected(folder)?];
+        for answers in [&mut found, &mut expected].into_iter().filter_map(Value::as_object_mut) {
+            // The alarm is younger than the snapshot.
+            answers.retain(|question, _| !question.contains("alarm"));
+        }
+        assert_eq!(found, expected, "in the {source} of {}", folder.display());
+        write_probe(member)?;
+    }
+    Ok(())
+}
+
+fn write_probe(member: &Member) -> Result<()> {
     let token = log_in(member)?;
     change_alarm(member, &token, "DEACTIVATE")?;
     ask(member, Some(&token), "v3/kv/put", &json!({"key": PROBE, "value": PROBE}).to_string()).map(drop)

@@ -2,6 +2,7 @@
 
 mod auto_join;
 mod backup;
+mod bundle;
 mod client_commands;
 #[path = "../contract/mod.rs"]
 mod contract;

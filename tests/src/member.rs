@@ -49,7 +49,9 @@ impl Member {
     /// Starts the process, and does not wait until it is ready.
     pub fn spawn(&mut self) -> Result<()> {
         ensure!(!self.is_started() || self.has_ended()?, "{} runs already", self.name);
-        let mut words = self.wrapper.iter().map(AsRef::as_ref).chain([self.binary.as_os_str()]);
+        let preloads = self.environment.iter().any(|(name, _)| name == "LD_PRELOAD");
+        let binary = if preloads { programs::for_preloading(&self.binary) } else { self.binary.clone() };
+        let mut words = self.wrapper.iter().map(AsRef::as_ref).chain([binary.as_os_str()]);
         let mut command = Command::new(words.next().expect("the binary is a word"));
         command.args(words).args(&self.arguments).env_clear().envs(self.environment.iter().cloned());
         self.process = Process::spawn(&mut command)?;

@@ -8,9 +8,13 @@ use std::{
     sync::OnceLock,
 };
 
+/// True in the build of a release. Its programs must not depend on the place of the checkout.
+pub const IS_PACKAGED: bool = option_env!("QUORATE_PACKAGED").is_some();
+
 /// Root directory of the checkout.
 pub fn workspace() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests lies in the workspace").to_path_buf()
+    const PACKAGE: &str = if IS_PACKAGED { "./tests" } else { env!("CARGO_MANIFEST_DIR") };
+    Path::new(PACKAGE).parent().expect("tests lies in the workspace").to_path_buf()
 }
 
 /// The program that [`quorate`] returns.
@@ -41,6 +45,15 @@ pub fn quorate() -> Result<PathBuf> {
         return Ok(workspace().join(given));
     }
     test_build()
+}
+
+/// The program to start in place of `program` if a test loads a library into it. A static program ignores
+/// `LD_PRELOAD`, so the variable `QUORATE_DYNAMIC` names a build of the same sources that does not.
+pub fn for_preloading(program: &Path) -> PathBuf {
+    match std::env::var_os("QUORATE_DYNAMIC") {
+        Some(dynamic) if quorate().is_ok_and(|tested| tested == program) => workspace().join(dynamic),
+        _ => program.into(),
+    }
 }
 
 /// Path of the program that `cargo test` has built. Unlike a released program, it has the features for tests.

@@ -66,6 +66,7 @@ interface Verdict {
   title: string;
   summary: string;
   findings: Finding[];
+  reminder: string | null;
 }
 
 interface Finding {

@@ -116,6 +116,8 @@ pub enum ApiError {
     CrossOrigin,
     /// The leader has not handed over for the console; the text says why.
     NotTransferred(String),
+    /// An upgrade cannot be finalized yet; the text says why.
+    NotFinalized(String),
     /// The gateway has no endpoint at this path.
     NotFound,
     /// The endpoint exists, but not for this HTTP method.
@@ -258,6 +260,9 @@ impl ApiError {
             }
             Self::MessageCut => reply(Unknown, "unexpected EOF"),
             Self::MessageMissing => reply(Unknown, "EOF"),
+            Self::NotFinalized(reason) => {
+                reply(FailedPrecondition, format!("cannot finalize the upgrade: {reason}"))
+            }
             Self::NotTransferred(reason) => {
                 reply(FailedPrecondition, format!("the leader has not handed over: {reason}"))
             }
@@ -353,6 +358,10 @@ fn of_request(error: &RequestError) -> ErrorReply {
             reply(FailedPrecondition, "etcdserver: too many learner members in cluster")
         }
         RequestError::BadLeaderTransferee => reply(FailedPrecondition, "etcdserver: bad leader transferee"),
+        RequestError::UpgradeNotFinalized => reply(
+            FailedPrecondition,
+            "the request needs a feature of the new release: upgrade all members, then run `quorate upgrade finalize`",
+        ),
         RequestError::NoSpace => reply(ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
         RequestError::Corrupt => reply(DataLoss, "etcdserver: corrupt cluster"),
         RequestError::NoLeader => reply(Unavailable, "etcdserver: no leader"),
@@ -440,7 +449,8 @@ mod tests {
             RequestError::NotLearner => RequestError::LearnerNotReady,
             RequestError::LearnerNotReady => RequestError::TooManyLearners,
             RequestError::TooManyLearners => RequestError::BadLeaderTransferee,
-            RequestError::BadLeaderTransferee => RequestError::NoSpace,
+            RequestError::BadLeaderTransferee => RequestError::UpgradeNotFinalized,
+            RequestError::UpgradeNotFinalized => RequestError::NoSpace,
             RequestError::NoSpace => RequestError::Corrupt,
             RequestError::Corrupt => RequestError::NoLeader,
             RequestError::NoLeader => RequestError::NotLeader,

@@ -6,7 +6,7 @@ pub(crate) mod v2_access;
 
 use cors::Cors;
 use hosts::Hosts;
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 use v2_access::V2Access;
 
 /// Bytes by which a received message may exceed [`Options::max_request_bytes`].
@@ -108,6 +108,10 @@ pub struct Options {
     pub auth_token_ttl: Duration,
     /// Reported to clients, some of which choose their features by them.
     pub versions: Versions,
+    /// The commit of the program, for `quorate status --bundle`.
+    pub commit: String,
+    /// The flags that were set, for `quorate status --bundle`. The values must have no secrets.
+    pub flags: BTreeMap<String, String>,
 }
 
 impl Default for Options {
@@ -138,6 +142,8 @@ impl Default for Options {
             bcrypt_cost: 10,
             auth_token_ttl: Duration::from_secs(300),
             versions: Versions::default(),
+            commit: String::new(),
+            flags: BTreeMap::new(),
         }
     }
 }

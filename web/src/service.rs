@@ -356,7 +356,12 @@ impl<B: Backend> Service<B> {
         self.replicate(command, bytes, call).await.map(P::unpack)
     }
 
-    async fn replicate(&self, command: Command, bytes: usize, call: &Call) -> Result<Reply, RequestError> {
+    pub(crate) async fn replicate(
+        &self,
+        command: Command,
+        bytes: usize,
+        call: &Call,
+    ) -> Result<Reply, RequestError> {
         let limits = self.server.limits();
         let step = self.step(RequestKind::of(&command), KeyPrefix::of_command(&command), call);
         let mut step = step.with_keys(Keys::of_command(&command));

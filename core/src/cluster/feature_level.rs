@@ -5,10 +5,12 @@
 //! [`FeatureLevel::NEWEST`], and uses the addition only once the cluster has reached that level:
 //!
 //! 1. Each member announces the newest level that its release supports, with a command in the log.
-//! 2. The level of the cluster is the lowest of them. It rises when an entry is applied, so all members use
-//!    the addition from the same entry on.
+//! 2. Once all members have announced a level, an operator may *finalize* the upgrade. The level of the cluster
+//!    rises when this entry is applied, so all members use the addition from the same entry on.
 //! 3. It never falls. Until it rises, members can return to the older release. Afterwards, the older release
 //!    rejects the data.
+//!
+//! A new cluster has no older release to return to, so its level rises without an operator.
 
 use crate::types::MemberId;
 use alloc::{
@@ -49,6 +51,8 @@ pub struct LevelAnnouncement {
     pub member: MemberId,
     /// Replaces the member's earlier announcement, which may be higher after a downgrade.
     pub newest: FeatureLevel,
+    /// The member has never run before, and so not with an older release.
+    pub is_first_start: bool,
 }
 
 /// The levels as every member stores them.
@@ -58,6 +62,8 @@ pub struct FeatureLevels {
     cluster: FeatureLevel,
     /// Only members that support more than the first level.
     announced: BTreeMap<MemberId, FeatureLevel>,
+    /// Whether a member has announced a level after a restart, when it may have changed its release.
+    is_upgrade: bool,
 }
 
 impl FeatureLevels {
@@ -73,7 +79,17 @@ impl FeatureLevels {
         self.announced.get(&member).copied().unwrap_or_default()
     }
 
-    pub(crate) fn announce(&mut self, LevelAnnouncement { member, newest }: LevelAnnouncement) {
+    /// The highest level that any member has announced, if the cluster has not reached it.
+    #[must_use]
+    pub fn pending(&self) -> Option<FeatureLevel> {
+        self.announced.values().copied().max().filter(|newest| *newest > self.cluster)
+    }
+
+    pub(crate) fn announce(
+        &mut self,
+        LevelAnnouncement { member, newest, is_first_start }: LevelAnnouncement,
+    ) {
+        self.is_upgrade |= !is_first_start;
         if newest > FeatureLevel::FIRST {
             self.announced.insert(member, newest);
         } else {
@@ -81,12 +97,26 @@ impl FeatureLevels {
         }
     }
 
-    /// Forgets members that have left, and raises the cluster's level to the lowest level of those that
-    /// remain.
-    pub(crate) fn update(&mut self, members: &BTreeSet<MemberId>) {
+    /// Forgets members that have left. Raises the level of a new cluster to the lowest level of its members.
+    ///
+    /// A cluster that has removed a member is not new: new members may have replaced all of an older release.
+    pub(crate) fn update(&mut self, members: &BTreeSet<MemberId>, has_removed: bool) {
         self.announced.retain(|member, _| members.contains(member));
-        let lowest = members.iter().map(|member| self.of(*member)).min().unwrap_or_default();
-        self.cluster = self.cluster.max(lowest);
+        if !self.is_upgrade && !has_removed {
+            self.cluster = self.cluster.max(self.lowest(members));
+        }
+    }
+
+    /// Raises the cluster's level. Has no effect unless all members have announced at least `level`: one may
+    /// have returned to the older release since the operator's request.
+    pub(crate) fn finalize(&mut self, level: FeatureLevel, members: &BTreeSet<MemberId>) {
+        if level <= self.lowest(members) {
+            self.cluster = self.cluster.max(level);
+        }
+    }
+
+    fn lowest(&self, members: &BTreeSet<MemberId>) -> FeatureLevel {
+        members.iter().map(|member| self.of(*member)).min().unwrap_or_default()
     }
 
     /// Returns an error for the operator if this release does not support the cluster's level.
@@ -95,7 +125,7 @@ impl FeatureLevels {
             return Ok(());
         }
         Err(format!(
-            "all members were upgraded to a newer release: the cluster uses feature level {}, but this \
+            "the cluster belongs to a newer release, and cannot return: it uses feature level {}, but this \
              release supports only levels up to {supported}; start the release that the other members run",
             self.cluster
         ))
@@ -110,32 +140,47 @@ mod tests {
         ids.iter().copied().map(MemberId).collect()
     }
 
-    fn announce(levels: &mut FeatureLevels, member: u64, newest: u32) {
-        levels.announce(LevelAnnouncement { member: MemberId(member), newest: FeatureLevel(newest) });
+    fn announce(levels: &mut FeatureLevels, member: u64, newest: u32, is_first_start: bool) {
+        let (member, newest) = (MemberId(member), FeatureLevel(newest));
+        levels.announce(LevelAnnouncement { member, newest, is_first_start });
     }
 
     #[test]
-    fn the_last_member_raises_the_level() {
+    fn only_an_operator_finalizes_and_only_a_level_of_all_members() {
         let mut levels = FeatureLevels::default();
         let all = members(&[1, 2, 3]);
-        for (member, newest, expected) in [(1, 3, 1), (2, 2, 1), (2, 1, 1), (2, 2, 1), (3, 3, 2), (2, 3, 3)] {
-            announce(&mut levels, member, newest);
-            levels.update(&all);
+        for (member, newest, expected) in [(1, 3, 1), (2, 2, 1), (2, 1, 1), (3, 3, 1), (2, 2, 2), (2, 3, 3)] {
+            let before = levels.cluster();
+            announce(&mut levels, member, newest, false);
+            levels.update(&all, false);
+            assert_eq!((levels.cluster(), levels.pending()), (before, Some(FeatureLevel(3))));
+            [2, 3, 2].into_iter().for_each(|level| levels.finalize(FeatureLevel(level), &all));
             assert_eq!(levels.cluster(), FeatureLevel(expected), "after member {member} announced {newest}");
         }
-        assert_eq!(levels.check(FeatureLevel(3)), Ok(()));
+        assert_eq!((levels.check(FeatureLevel(3)), levels.pending()), (Ok(()), None));
         assert!(levels.check(FeatureLevel(2)).is_err());
     }
 
     #[test]
-    fn removing_the_last_old_member_raises_the_level_and_adding_one_keeps_it() {
+    fn a_new_cluster_reaches_the_level_of_its_founders() {
         let mut levels = FeatureLevels::default();
-        announce(&mut levels, 1, 2);
-        levels.update(&members(&[1, 2]));
-        assert_eq!(levels.cluster(), FeatureLevel(1));
-        levels.update(&members(&[1]));
+        for (member, expected) in [(1, 1), (2, 2)] {
+            announce(&mut levels, member, 2, true);
+            levels.update(&members(&[1, 2]), false);
+            assert_eq!(levels.cluster(), FeatureLevel(expected));
+        }
+        levels.update(&members(&[1, 2, 3]), false);
         assert_eq!(levels.cluster(), FeatureLevel(2));
-        levels.update(&members(&[1, 3]));
+    }
+
+    #[test]
+    fn replacing_the_last_old_member_does_not_finalize() {
+        let mut levels = FeatureLevels::default();
+        announce(&mut levels, 2, 2, true);
+        levels.update(&members(&[1, 2]), false);
+        levels.update(&members(&[2]), true);
+        assert_eq!(levels.cluster(), FeatureLevel(1));
+        levels.finalize(FeatureLevel(2), &members(&[2]));
         assert_eq!(levels.cluster(), FeatureLevel(2));
     }
 }

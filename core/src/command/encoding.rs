@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 const COMMAND_VERSION: u8 = 2;
 
 /// A field of the header. Each occurs at most once. Append-only.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 enum HeaderField {
     /// The cluster's time. Empty in a proposal; the leader sets it when it appends the command, see
     /// [`stamp`].
@@ -27,6 +27,9 @@ enum HeaderField {
     Caller(UserId),
     /// The value of each put is tagged as plain or compressed, see [`crate::storage::compression`].
     TaggedValues,
+    /// The positions of the puts with `keep_value`.
+    #[cfg(feature = "later-release")]
+    KeepValue(Vec<usize>),
 }
 
 /// The decoded header of a command.
@@ -70,7 +73,13 @@ pub fn encode_for(caller: Caller, command: &Command) -> Bytes {
     };
     let compressed = compressed(command);
     let tagged = compressed.as_ref().map(|_| HeaderField::TaggedValues);
-    let header: Vec<_> = time.into_iter().chain(caller).chain(tagged).collect();
+    let header = time.into_iter().chain(caller).chain(tagged);
+    #[cfg(feature = "later-release")]
+    let header = {
+        let positions = super::later_release::positions(command);
+        header.chain((!positions.is_empty()).then_some(HeaderField::KeepValue(positions)))
+    };
+    let header: Vec<_> = header.collect();
     let command = compressed.as_ref().unwrap_or(command);
     codec::encoded(COMMAND_VERSION, &FramedRef { header: &header, command })
 }
@@ -94,7 +103,7 @@ fn compressed(command: &Command) -> Option<Command> {
 }
 
 /// All puts of a command, in both branches of each txn.
-fn puts_of(command: &mut Command) -> Vec<&mut Put> {
+pub(super) fn puts_of(command: &mut Command) -> Vec<&mut Put> {
     let mut puts = Vec::new();
     let mut txns = Vec::new();
     match command {
@@ -141,6 +150,8 @@ fn header_of(fields: &[HeaderField]) -> Header {
             HeaderField::Time(at) => header.time = *at,
             HeaderField::Caller(user) => header.caller = Caller::User(*user),
             HeaderField::TaggedValues => {}
+            #[cfg(feature = "later-release")]
+            HeaderField::KeepValue(_) => {}
         }
     }
     header
@@ -191,6 +202,12 @@ pub(crate) fn decode_stored(bytes: &[u8]) -> Result<(Command, Header, ValueForm)
     if taken != bytes.len() {
         return Err(FrameError::Body);
     }
+    #[cfg(feature = "later-release")]
+    for field in &header {
+        if let HeaderField::KeepValue(positions) = field {
+            super::later_release::set(&mut command, positions).ok_or(FrameError::Body)?;
+        }
+    }
     let form = if header.contains(&HeaderField::TaggedValues) { ValueForm::Tagged } else { ValueForm::Plain };
     let is_malformed = |put: &&mut Put| Value::of_tagged(&put.value).is_none();
     if form == ValueForm::Tagged && puts_of(&mut command).iter().any(is_malformed) {
@@ -212,6 +229,7 @@ mod tests {
         Time(Option<WallMs>),
         Caller(UserId),
         TaggedValues,
+        KeepValue(Vec<usize>),
         Reason(String),
     }
 
@@ -235,6 +253,8 @@ mod tests {
         AnnounceLevel(crate::cluster::feature_level::LevelAnnouncement),
         BumpRevision(crate::command::BumpRevision),
         Import(crate::command::ImportStep),
+        Lineage(crate::cluster::lineage::LineageStep),
+        FinalizeUpgrade(crate::cluster::feature_level::FeatureLevel),
         SetNode { path: String },
     }
 

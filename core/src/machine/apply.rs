@@ -184,6 +184,7 @@ impl<R: StateReader> Applier<R> {
             digest: self.digest,
             is_diverged: self.is_diverged,
             levels: self.levels.clone(),
+            supported_level: self.supported_level,
         }
     }
 
@@ -287,6 +288,10 @@ impl<R: StateReader> Applier<R> {
             Command::Auth(change) => Ok(self.change_auth(change)?),
             Command::BumpRevision(bump) => Ok(self.bump_revision(*bump)?),
             Command::Lineage(step) => Ok(self.change_lineage(step)),
+            Command::FinalizeUpgrade(level) => {
+                self.change_levels(|levels, members| levels.finalize(*level, members));
+                Ok(Reply::Published)
+            }
             Command::Import(_) => Ok(Reply::Published),
         }
     }
@@ -449,15 +454,16 @@ impl<R: StateReader> Applier<R> {
 
     fn announce_level(&mut self, announcement: LevelAnnouncement) -> Result<Reply, ApplyError> {
         self.check_member(announcement.member)?;
-        self.change_levels(|levels| levels.announce(announcement));
+        self.change_levels(|levels, _| levels.announce(announcement));
         Ok(Reply::Published)
     }
 
-    fn change_levels(&mut self, change: impl FnOnce(&mut FeatureLevels)) {
+    fn change_levels(&mut self, change: impl FnOnce(&mut FeatureLevels, &BTreeSet<MemberId>)) {
         let Some(configuration) = &self.configuration else { return };
         let before = self.levels.clone();
-        change(&mut self.levels);
-        self.levels.update(&configuration.members().into_iter().collect());
+        let members = configuration.members().into_iter().collect();
+        change(&mut self.levels, &members);
+        self.levels.update(&members, !self.removed.is_empty());
         if self.levels != before {
             self.write_small(|state, batch| tables::LEVELS.write(&state.levels, batch));
         }
@@ -517,7 +523,7 @@ impl<R: StateReader> Applier<R> {
         }
         self.write_small(|_, batch| tables::CONFIGURATION.write(configuration, batch));
         self.configuration = Some(Arc::new(configuration.clone()));
-        self.change_levels(|_| ());
+        self.change_levels(|_, _| ());
     }
 
     fn note_removed(&mut self, configuration: &Configuration) {

@@ -3,7 +3,7 @@
 use super::ImportCheck;
 use super::earlier::Earlier;
 use super::size::StateSize;
-use crate::cluster::feature_level::FeatureLevels;
+use crate::cluster::feature_level::{FeatureLevel, FeatureLevels};
 use crate::cluster::lineage::Lineage;
 use crate::command::{
     Alarm, AlarmKind, COMMAND_BYTES, Command, CompareTarget, Member, MemberAttributes, Op, OpReply, Prepared,
@@ -52,6 +52,7 @@ pub struct View<R: StateReader> {
     pub(super) digest: RunningHash,
     pub(super) is_diverged: bool,
     pub(super) levels: FeatureLevels,
+    pub(super) supported_level: FeatureLevel,
     pub(super) v2: Space,
     pub(super) auth: Arc<Auth>,
     pub(super) import_check: Option<ImportCheck>,
@@ -175,6 +176,12 @@ impl<R: StateReader> View<R> {
     #[must_use]
     pub fn is_superseded(&self) -> bool {
         self.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Superseded)
+    }
+
+    /// The newest feature level that the release of this member supports.
+    #[must_use]
+    pub const fn supported_level(&self) -> FeatureLevel {
+        self.supported_level
     }
 
     /// The feature levels of the cluster and of its members.
@@ -581,8 +588,8 @@ impl<R: StateReader> View<R> {
 /// etcd, see [`raft_request_bytes`].
 ///
 /// # Errors
-/// [`RequestError::RequestTooLarge`], or an error of [`View::check_may`], [`View::check_cost`] or
-/// [`View::check_sizes`].
+/// [`RequestError::RequestTooLarge`], [`RequestError::UpgradeNotFinalized`], or an error of [`View::check_may`],
+/// [`View::check_cost`] or [`View::check_sizes`].
 pub fn check_and_prepare<R: StateReader>(
     view: &View<R>,
     member: MemberId,
@@ -600,6 +607,10 @@ pub fn check_and_prepare<R: StateReader>(
         return Err(RequestError::RequestTooLarge);
     }
     permission?;
+    // The level never falls, so the command is still allowed when it is applied.
+    if command.feature_level() > view.feature_levels().cluster() {
+        return Err(RequestError::UpgradeNotFinalized);
+    }
     view.check_cost(command)?;
     let [kept_bytes, _] = view.check_sizes(command)?;
     let mut prepared = prepare(caller, command);

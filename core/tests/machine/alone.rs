@@ -85,7 +85,11 @@ fn earlier_release_can_continue_alone_after_an_unfinished_upgrade() {
     let (mut log, mut state) = survivor();
     append(
         &mut log,
-        &Command::AnnounceLevel(LevelAnnouncement { member: MemberId(1), newest: FeatureLevel(2) }),
+        &Command::AnnounceLevel(LevelAnnouncement {
+            member: MemberId(1),
+            newest: FeatureLevel(2),
+            is_first_start: false,
+        }),
     );
     assert_eq!(continue_alone(&mut log, &state, None, 0, NewLineage::default()), Ok(true));
     apply(&log, &mut state);

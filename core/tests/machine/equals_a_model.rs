@@ -103,7 +103,7 @@ impl Workload {
             lease: LeaseId(i64::from(self.chance.one_in(40))),
             prev_kv: self.chance.one_in(3),
             ignore_value,
-            ignore_lease: false,
+            ..Put::default()
         }
     }
 
@@ -331,6 +331,7 @@ impl World {
                 | Command::Publish(_)
                 | Command::ConfirmLog(_)
                 | Command::AnnounceLevel(_)
+                | Command::FinalizeUpgrade(_)
                 | Command::V2(_)
                 | Command::V2Guarded(_)
                 | Command::LeaseGrant(_)

@@ -22,6 +22,10 @@ use std::{any::TypeId, error::Error, path::PathBuf, sync::LazyLock, time::Durati
 /// The etcd release with which this release is compatible. Clients parse it: only digits and dots.
 pub const ETCD_VERSION: &str = "3.7.5";
 
+/// Flags with text that a bug report may show.
+const PUBLIC_TEXTS: &str = "name initial-cluster initial-cluster-state feature-gates auto-compaction-mode backup-to \
+    restore-from restore-at tls-min-version tls-max-version cipher-suites enable-v2 log-level log-format metrics";
+
 #[derive(Args)]
 pub(super) struct Flags {
     #[command(flatten, next_help_heading = "Member")]
@@ -146,6 +150,15 @@ impl<'a> Flag<'a> {
     /// For a flag that is not served, this is the reason or the alternative.
     pub fn help(&self) -> String {
         self.arg.get_help().map(ToString::to_string).unwrap_or_default()
+    }
+
+    /// Whether the value is a number, a switch, a path, an address or a word from a list, and so no secret.
+    pub fn is_public(&self) -> bool {
+        let placeholder = self.arg.get_value_names().and_then(<[_]>::first).map_or("", |name| name.as_str());
+        self.kind != Kind::Text
+            || self.default.parse::<u64>().is_ok()
+            || ["FILE", "DIRECTORY", "URLS"].contains(&placeholder) && self.support == Support::Served
+            || PUBLIC_TEXTS.split_whitespace().any(|name| name == self.name)
     }
 
     pub fn is_default(&self, value: &str) -> bool {

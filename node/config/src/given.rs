@@ -1,6 +1,6 @@
 //! The values of flags before they are parsed, and errors that name the source of a value.
 
-use super::notation::ValueError;
+use super::{flags, notation::ValueError};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -38,6 +38,17 @@ pub(super) struct Given {
 impl Given {
     pub fn is_set(&self, name: &str) -> bool {
         self.values.contains_key(name)
+    }
+
+    /// The values for a bug report. A value is hidden unless its flag is known to have no secret.
+    pub fn public_values(&self) -> BTreeMap<String, String> {
+        let public = |name: &str, value: &String| {
+            // A URL may have a password or a token.
+            let is_public =
+                flags::find(name).is_some_and(|flag| flag.is_public()) && !value.contains(['@', '?']);
+            if is_public { value.clone() } else { "(hidden)".into() }
+        };
+        self.values.iter().map(|(name, value)| ((*name).to_owned(), public(name, value))).collect()
     }
 
     /// The place where a flag was set, for messages.

@@ -63,8 +63,9 @@ pub(super) fn usage(arguments: Vec<String>, commands: Commands) -> UsageError {
         );
     }
     let message = format!(
-        "etcd Version: {ETCD_VERSION}\nQuorate Version: {}\nOS/Arch: {}/{}",
+        "etcd Version: {ETCD_VERSION}\nQuorate Version: {}\nGit SHA: {}\nOS/Arch: {}/{}",
         env!("CARGO_PKG_VERSION"),
+        crate::release::commit(),
         std::env::consts::OS,
         std::env::consts::ARCH
     );

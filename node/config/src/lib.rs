@@ -24,6 +24,7 @@ pub mod identity;
 mod logs;
 pub mod memory;
 mod notation;
+pub mod release;
 pub mod resolve;
 mod security;
 mod sources;
@@ -203,6 +204,8 @@ pub struct Config {
     pub audit: Option<AuditSettings>,
     /// `None` without `--enable-distributed-tracing`.
     pub spans: Option<SpanSettings>,
+    /// The flags that were set, by name. Values that may be secret are hidden.
+    pub public_flags: BTreeMap<String, String>,
     /// Logged after logging has started.
     pub warnings: Vec<String>,
 }
@@ -352,6 +355,7 @@ impl Config {
             extensive_metrics: logs.metrics == "extensive",
             listen_metrics_urls: logs.listen_metrics_urls.unwrap_or_default(),
             spans: flags.tracing.enable_distributed_tracing.then_some(flags.tracing.spans),
+            public_flags: given.public_values(),
             warnings: Vec::new(),
         };
         ensure!(

@@ -16,6 +16,24 @@ pub(super) fn error(arguments: &[&str]) -> String {
     read(arguments).unwrap_err().message
 }
 
+/// The configuration without the parts that repeat the spelling of the flags.
+fn meaning(flags: &[&str]) -> Config {
+    Config { warnings: Vec::new(), public_flags: BTreeMap::new(), ..read(flags).unwrap() }
+}
+
+#[test]
+fn a_bug_report_shows_only_values_that_cannot_be_secret() {
+    let flags = [
+        "--max-txn-ops=7",
+        "--data-dir=/data",
+        "--discovery-password=1234",
+        "--initial-cluster-token=word",
+        "--backup-to=/backups/ann:word@host",
+    ];
+    let shown = read(&flags).unwrap().public_flags;
+    assert_eq!(Vec::from_iter(shown.values()), ["(hidden)", "/data", "(hidden)", "(hidden)", "7"]);
+}
+
 #[test]
 fn odd_values_that_etcd_accepts_mean_the_default() {
     for flag in [
@@ -32,7 +50,7 @@ fn odd_values_that_etcd_accepts_mean_the_default() {
         "--tls-min-version=",
         "--tls-max-version=",
     ] {
-        assert_eq!(Config { warnings: Vec::new(), ..read(&[flag]).unwrap() }, read(&[]).unwrap(), "{flag}");
+        assert_eq!(meaning(&[flag]), meaning(&[]), "{flag}");
     }
 }
 
@@ -466,7 +484,7 @@ fn sizes_and_durations_accept_units() {
         ("--election-timeout", "1.5s", "1500"),
         ("--auth-token-ttl", "1h", "3600"),
     ] {
-        assert_eq!(read(&[flag, with_unit]).unwrap(), read(&[flag, bare]).unwrap(), "{flag}");
+        assert_eq!(meaning(&[flag, with_unit]), meaning(&[flag, bare]), "{flag}");
     }
     assert_eq!(read(&["--quota-backend-bytes=1TiB"]).unwrap().quota_bytes, Some(1 << 40));
     assert_eq!(read(&["--quota-backend-bytes=-1"]).unwrap().quota_bytes, None);

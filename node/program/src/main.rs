@@ -17,6 +17,9 @@ static ALLOCATOR: Jemalloc = Jemalloc;
 
 fn main() -> ExitCode {
     stop_on_panic();
+    if let Some(commit) = option_env!("QUORATE_COMMIT") {
+        quorate_config::release::set_commit(commit);
+    }
     let arguments: Vec<_> = std::env::args_os().collect();
     if let Some(exit) = quorate_tools::etcdutl::run(&arguments).or_else(|| quorate_tools::run(&arguments)) {
         return exit;

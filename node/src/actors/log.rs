@@ -180,7 +180,7 @@ impl LogActor {
             }
             MemberEvent::FeatureLevelReached(level) => tracing::info!(
                 target: "quorate", feature_level = level.0,
-                "all members support this feature level: from now on, members cannot return to a release \
+                "the cluster uses this feature level: from now on, members cannot return to a release \
                  without it"
             ),
             MemberEvent::DiskAlarm { active, member } => log_disk_alarm(active, member),

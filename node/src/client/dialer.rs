@@ -138,7 +138,7 @@ impl Target {
             .split(',')
             .map(|host| host.trim().trim_start_matches("*.").trim_end_matches(&port))
             .collect();
-        let matcher = Matcher::builder().all(url).no(exceptions.join(",")).build();
+        let matcher = Matcher::builder().all(url).no(exceptions.join(",")).build_lossy();
         matcher.intercept(&self.origin).filter(|_| !is_local && !exceptions.contains(&"*"))
     }
 }

@@ -140,6 +140,8 @@ pub(super) fn server_context(
         result_bytes: config.memory.of(RESULTS) / 2,
         received_bytes: config.memory.of(RECEIVED).max(8 * config.max_request_bytes),
         streams: config.memory.of(STREAMS) / STREAM_BYTES,
+        commit: quorate_config::release::commit().into(),
+        flags: config.public_flags.clone(),
         ..Options::default()
     };
     ServerContext::with_logs(options, metrics, audit, observations)

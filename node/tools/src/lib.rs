@@ -29,6 +29,7 @@ mod shadow;
 mod snapshot;
 mod status;
 mod top;
+mod upgrade;
 
 pub use backup::founding::restore_founder;
 
@@ -94,6 +95,9 @@ enum ClientCommand {
     Recover(recover::Options),
     /// Show all members and the health of the cluster, with cause and next step
     Status(status::Options),
+    /// Finalize an upgrade to a new release
+    #[command(subcommand)]
+    Upgrade(upgrade::Request),
     /// Print the completion script for a shell
     Completions {
         /// Name of the shell
@@ -193,6 +197,7 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
         ClientCommand::Backup(options) => Box::pin(backup::run(&connection.client().await?, options)).await,
         ClientCommand::Snapshot(request) => Box::pin(snapshot::run(&connection, request)).await,
         ClientCommand::Status(options) => Box::pin(status::run(&connection, options)).await,
+        ClientCommand::Upgrade(request) => upgrade::run(&connection.client().await?, request).await,
         ClientCommand::Shadow(options) => Box::pin(shadow::run(&connection.client().await?, &options)).await,
         ClientCommand::Migrate(options) => Box::pin(migrate::run(&connection, options)).await,
         ClientCommand::Recover(options) => recover::run(&connection, options).await,

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Keys", &["put", "get", "del", "txn", "watch", "lease"]),
     ("Coordination", &["lock", "elect", "queue", "service", "publish", "subscribe", "barrier"]),
     ("Health", &["status", "top", "endpoint", "alarm"]),
-    ("Cluster", &["member", "move-leader", "compaction", "defrag"]),
+    ("Cluster", &["member", "move-leader", "compaction", "defrag", "upgrade"]),
     ("Access", &["user", "role", "auth"]),
     ("Data", &["snapshot", "backup", "shadow", "migrate", "check", "recover"]),
     ("Other", &["demo", "version", "completions"]),

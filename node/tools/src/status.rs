@@ -1,6 +1,7 @@
 //! `quorate status`: all members of a cluster, and the verdict on its health. A member computes the verdict,
 //! so the command and the console agree.
 
+mod bundle;
 mod overview;
 mod survey;
 
@@ -16,7 +17,7 @@ use clap::Args;
 use futures::future::join_all;
 use overview::{Level, Overview, Verdict};
 use serde_json::json;
-use std::{io::IsTerminal as _, process::ExitCode, time::Duration};
+use std::{io::IsTerminal as _, path::PathBuf, process::ExitCode, time::Duration};
 use tokio::time::sleep;
 
 /// Moves the cursor to the first line and clears the screen.
@@ -35,13 +36,23 @@ pub struct Options {
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=3_600))]
     interval: u64,
+    /// Write the verdict and the flags, metrics and recent events of all members to a new file, for a bug report.
+    /// The file has no keys, values or secrets. The exit code is 0 if the file was written
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "quorate-bundle.json")]
+    #[arg(conflicts_with = "watch")]
+    bundle: Option<PathBuf>,
 }
 
 pub async fn run(connection: &Connection, options: Options) -> Outcome {
     // The usual exit code of an error would mean a warning.
     let opened = connection.clone().open().await;
-    let client = opened.map_err(|error| Failure::new(Level::Unknown as u8, format!("{error:#}")))?;
+    let unknown = |error: anyhow::Error| Failure::new(Level::Unknown as u8, format!("{error:#}"));
+    let client = opened.map_err(unknown)?;
     let console = Console::new(&client);
+    if let Some(path) = &options.bundle {
+        bundle::write(&client, &console, path).await.map_err(unknown)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     loop {
         let mut overview = look(connection, &client, &console).await;
         overview.members.sort_by(|one, other| one.name.cmp(&other.name));

@@ -15,6 +15,10 @@ use std::env;
 use std::process::Command;
 use std::time::Instant;
 
+/// The simulator of a release knows no checkout, so it must be started in one.
+const CHECKOUT: &str =
+    if option_env!("QUORATE_PACKAGED").is_some() { "." } else { concat!(env!("CARGO_MANIFEST_DIR"), "/..") };
+
 /// Builds and runs that copy.
 pub const COMMAND: &str = "cargo run -p mutate -- sim";
 
@@ -126,7 +130,7 @@ fn test_passes(test: &str, planted: &str) -> Result<bool, String> {
     let output = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args(["test", "--quiet", "--target-dir", "target", "-p", "quorate-core", "--test", "properties"])
         .args(["--", "--exact", test])
-        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+        .current_dir(CHECKOUT)
         .env("PLANT", planted)
         .env("PROPTEST_MAX_SHRINK_ITERS", "0")
         .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")

@@ -8,7 +8,7 @@ use crate::engine::counters::FaultClass;
 use crate::engine::text::{Text, about};
 use crate::member::event::Event;
 use crate::member::members::index_of;
-use crate::member::start::feature_level;
+
 use crate::setting::phase::Phase;
 use quorate_core::member::{DigestEvent, LogEffect, MemberEvent, SnapshotEvent, StateEffect};
 
@@ -32,17 +32,16 @@ impl Check for HealthChecks {
         }
     }
 
-    /// Once all members run the same release, the cluster must use everything that this release supports.
+    /// The log must have the release of each member, or the operator could never finalize an upgrade.
     fn unfinished(&self, cluster: &ClusterView) -> Option<Text> {
-        let members = cluster.members.current();
-        let supported = members.iter().map(|member| feature_level(cluster, *member)).min()?;
-        let lags = |member: usize| {
-            let process = cluster.members[member].process.as_ref();
-            process.is_some_and(|process| process.view.feature_levels().cluster() < supported)
-        };
-        let all_run = members.iter().all(|member| cluster.members[*member].process.is_some());
-        let member = members.iter().copied().find(|member| lags(*member)).filter(|_| all_run)?;
-        Some(about!([member], "all members support feature level {supported}, but {member} does not use it"))
+        cluster.members.current().into_iter().find_map(|member| {
+            let process = cluster.members[member].process.as_ref()?;
+            let (view, id) = (&process.view, process.log.status().member);
+            let level = view.supported_level();
+            (view.feature_levels().of(id) != level).then(|| {
+                about!([member], "{member} supports feature level {level}, but has not announced it")
+            })
+        })
     }
 }
 

@@ -14,12 +14,14 @@ use crate::setting::phase::Phase;
 use bytes::Bytes;
 use prost::Message;
 use quorate_checker::history::OpId;
+use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::consensus::MembershipChange;
 use quorate_core::types::MemberId;
 use quorate_web::api_error::ApiError;
 use quorate_web::backend::{Backend as _, Context};
 use quorate_web::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_web::proto::etcdserverpb::{self as pb, AlarmType};
+use quorate_web::proto::quoratepb::FinalizeRequest;
 use std::collections::BTreeMap;
 use tonic::Status;
 
@@ -42,6 +44,7 @@ pub(crate) enum Order {
     Disarm,
     /// Downloads a snapshot, and checks it.
     Download,
+    FinalizeUpgrade,
     /// The method without its package, and the request.
     Rpc(&'static str, Vec<u8>),
 }
@@ -117,6 +120,7 @@ impl Frontend<'_> {
                 }
                 Order::Change(change) => change_members(channel, change).await,
                 Order::Disarm => disarm(channel).await,
+                Order::FinalizeUpgrade => finalize_upgrade(channel).await,
                 Order::Download => {
                     download(channel, &backend).await.map(|()| Listed::new()).map_err(OrderError::from)
                 }
@@ -143,7 +147,13 @@ impl Frontend<'_> {
         world.after(pause, ClientTimer::Monitor);
         let Some(member) = world.members.pick_alive(&mut world.rng) else { return };
         let revision = world.members.process(member).view.revision().0 / HASH_STEP * HASH_STEP;
+        let mut processes = world.members.iter().filter_map(|host| host.process.as_ref());
+        let may_finalize = processes.all(|process| process.view.supported_level() > FeatureLevel::NEWEST);
         let order = match world.rng.below(6) {
+            5 if may_finalize => {
+                world.is_finalizing = true;
+                Order::FinalizeUpgrade
+            }
             0 if world.rng.permille(150) => Order::Download,
             0 if world.rng.permille(500) => {
                 Order::rpc("Cluster/MemberRemove", &pb::MemberRemoveRequest { id: NO_MEMBER })
@@ -189,6 +199,13 @@ async fn change_members(channel: Channel, change: MembershipChange) -> OrderOutc
         other => unreachable!("no RPC asks to {other}"),
     };
     Ok(listed(members))
+}
+
+/// Simulated members do not ask each other for reports, so all others are silent.
+async fn finalize_upgrade(channel: Channel) -> OrderOutcome {
+    let request = FinalizeRequest { ignore_silent_members: true }.encode_to_vec();
+    channel.send("/quoratepb.Upgrade/Finalize", request).await?.only().await?;
+    Ok(Listed::new())
 }
 
 async fn disarm(channel: Channel) -> OrderOutcome {

@@ -24,6 +24,7 @@ use quorate_core::consensus::{Configuration, Settings};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, stored_applied};
 use quorate_core::member;
 use quorate_core::storage::{ReadFailed, WalOp};
+use quorate_core::types::Incarnation;
 use quorate_core::types::{LogId, LogIndex, SegmentId};
 use quorate_core::wal::{Identity, Planner, Recovered, Recovery, WalDamage, bootstrap_entries};
 use quorate_testkit::{MemoryStore, READ_ERROR};
@@ -326,20 +327,25 @@ pub fn open_machine(
 ) -> Result<Machine<MemoryStore>, ReadFailed> {
     let (host, limits) = (&world.members[member], &world.parameters.machine);
     let checked_bytes = if host.store.is_suspect { u64::MAX } else { limits.checked_bytes };
-    let limits = MachineLimits { feature_level: feature_level(world, member), checked_bytes, ..*limits };
+    let limits = MachineLimits {
+        feature_level: feature_level(world, member, log.incarnation),
+        checked_bytes,
+        ..*limits
+    };
     let settings = MachineSettings { member: log.identity.member, incarnation: log.incarnation, limits };
     Machine::open(settings, host.store.reader())
 }
 
-/// The newest feature level of the release that the member runs. In a run with upgrades, it rises at the
-/// member's first start or at one of its restarts.
-pub fn feature_level(world: &World, member: usize) -> FeatureLevel {
+/// The newest feature level of the release that the member starts with. In a run with upgrades, a member that began
+/// with the earlier release may change its release at each restart, until the operator finalizes the upgrade.
+fn feature_level(world: &World, member: usize, incarnation: Incarnation) -> FeatureLevel {
     if let Some(release) = world.release {
         return release;
     }
-    let part = u64::MAX - 1 - member as u64;
-    let upgraded_in = Rng::new(world.outline.seed, Purpose::Start, part).below(4);
-    let is_upgraded = world.parameters.upgrades && world.members[member].incarnation >= upgraded_in;
+    let mut rng = Rng::new(world.outline.seed, Purpose::Start, u64::MAX - 1 - member as u64);
+    let began_later = rng.permille(400);
+    let is_later = (1..incarnation.0).fold(false, |_, _| rng.permille(700));
+    let is_upgraded = world.parameters.upgrades && (world.is_finalizing || began_later || is_later);
     FeatureLevel(FeatureLevel::NEWEST.0 + u32::from(is_upgraded))
 }
 

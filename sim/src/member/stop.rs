@@ -115,10 +115,7 @@ impl Hosts<'_> {
         }
         match down {
             Some(down) => self.kill(member, Some(down)),
-            // The others raise the feature level once the last member with the older release is removed.
-            None if self.world.parameters.upgrades && !self.world.members.is_member(member) => {
-                self.on_removed(member)
-            }
+
             None => self.world.verdict.report(Checker::Health, about!([member], "{member} stops: {reason}")),
         }
     }

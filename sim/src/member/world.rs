@@ -50,6 +50,8 @@ pub(crate) struct World {
     pub cluster: ClusterId,
     /// After a lost quorum, the feature level of the release that all members run.
     pub release: Option<FeatureLevel>,
+    /// The operator has asked to finalize an upgrade, and so starts only the later release.
+    pub is_finalizing: bool,
     /// The operation of every proposed request.
     #[expect(clippy::disallowed_types, reason = "only remembers the ids that the log half has assigned")]
     pub proposed: BTreeMap<quorate_core::types::RequestId, OpId>,
@@ -87,6 +89,7 @@ impl World {
             alive_since: None,
             cluster: CLUSTER,
             release: None,
+            is_finalizing: false,
             proposed: BTreeMap::new(),
             newest_leader: (Term(0), 0),
             newest_revision: Revision(0),

@@ -149,6 +149,7 @@ pub fn command(command: &Command) -> String {
             format!("n{} confirms its log through {}", log.member, position(log.last))
         }
         Command::AnnounceLevel(level) => format!("n{} supports feature level {}", level.member, level.newest),
+        Command::FinalizeUpgrade(level) => format!("finalize the upgrade to feature level {level}"),
         Command::BumpRevision(bump) => format!("raise the revision by {}", bump.revisions),
         Command::Import(_) => "a step of an import".into(),
         Command::Lineage(LineageStep::Draw(..)) => "begin a new lineage".into(),

@@ -68,7 +68,7 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Saved> {
 
 /// A name without a folder is also searched in `PATH`.
 fn choose_server(given: Option<&Path>) -> Result<()> {
-    let Some(given) = given else {
+    let Some(given) = given.or_else(|| programs::IS_PACKAGED.then(|| Path::new("quorate"))) else {
         return programs::build_quorate("release")
             .context("cannot build Quorate; name a program with --server");
     };

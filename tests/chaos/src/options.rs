@@ -37,7 +37,7 @@ pub struct Options {
     #[arg(long, value_name = "FOLDER")]
     pub output: Option<PathBuf>,
 
-    /// Start this program, which must take the flags of etcd [default: build Quorate with --release]
+    /// Start this program, which must take the flags of etcd [default: build Quorate; in a release, `quorate`]
     #[arg(long, value_name = "PATH", help_heading = OWN)]
     pub server: Option<PathBuf>,
     /// Inject only these faults [default: all; without root, all but full-disk and slow-disk]

@@ -45,6 +45,7 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
         LearnerNotReady: unstarted_learners_can_be_updated_but_not_promoted,
         TooManyLearners: unstarted_learners_can_be_updated_but_not_promoted,
         BadLeaderTransferee: only_the_leader_transfers_leadership_to_a_voter,
+        UpgradeNotFinalized: members_upgrade_and_roll_back_without_a_failed_request,
         NoSpace: full_clusters_still_read_delete_and_compact,
         Corrupt: corrupt_clusters_reject_writes_and_serve_reads,
         NoLeader: members_without_a_quorum_serve_only_local_reads,
@@ -129,6 +130,7 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
         MalformedTimeout("…".into()): invalid_and_expired_grpc_timeouts_are_rejected,
         InvalidTimeout("…".into()): invalid_and_expired_grpc_timeouts_are_rejected,
         BadJson("(the error of the JSON parser)".into()): json_errors_have_code_message_and_http_status,
+        NotFinalized("…".into()): members_upgrade_and_roll_back_without_a_failed_request,
         NotServed("…"): unavailable_features_return_an_error,
     };
     [&of_requests[..], &of_outcomes, &of_users, &of_the_api].concat()

@@ -115,6 +115,7 @@ fn translate<'a>(entries: impl Iterator<Item = &'a LogEntry>, records: &[Record]
             | Command::ConfirmLog(_)
             | Command::Lineage(_)
             | Command::AnnounceLevel(_)
+            | Command::FinalizeUpgrade(_)
             | Command::Auth(_)
             | Command::V2(_)
             | Command::V2Guarded(_) => continue,

@@ -56,13 +56,14 @@ export function cluster(page) {
 }
 
 /** @param {Verdict} verdict */
-function verdict({ level, title, summary, findings }) {
+function verdict({ level, title, summary, findings, reminder }) {
   const prose = (/** @type {string} */ text) =>
     text.split('`').map((part, at) => (at % 2 ? code(part) : part));
   return h(
     'section',
     { class: 'verdict findings', 'aria-label': 'Verdict' },
     findings.length === 0 && callout(TONES[level], title, prose(summary)),
+    reminder !== null && callout(TONES.healthy, 'Upgrade', prose(reminder)),
     findings.map(({ level, title, cause, next_step }) =>
       callout(
         TONES[level],

@@ -30,7 +30,7 @@ use actix_web::{
 use endpoint::endpoint;
 
 /// The number of endpoints. The test of their permissions has a table of this length, so it cannot omit one.
-pub const CONSOLE_ENDPOINTS: usize = 16;
+pub const CONSOLE_ENDPOINTS: usize = 17;
 
 pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
     let options = service.server.options();
@@ -45,6 +45,7 @@ pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
         endpoint(service, users::explain),
         endpoint(service, cluster::status),
         endpoint(service, cluster::timeline),
+        endpoint(service, cluster::bundle),
         endpoint(service, charts::list),
         endpoint(service, cluster::move_leader),
         endpoint(service, keys::folder),

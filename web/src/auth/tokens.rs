@@ -2,6 +2,7 @@
 
 pub(crate) mod json;
 mod keys;
+mod signatures;
 pub(crate) mod simple;
 
 pub use json::JsonTokens;

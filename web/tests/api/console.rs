@@ -28,6 +28,7 @@ const ENDPOINTS: [(&str, &str, bool); quorate_web::CONSOLE_ENDPOINTS - 1] = [
     ("access", r#"{"user":"alice","key":"YQ=="}"#, false),
     ("requests", "", true),
     ("top", "", true),
+    ("bundle", "", true),
 ];
 
 async fn send(local: &Local, server: &ServerContext, request: TestRequest) -> (u16, HeaderMap, String) {
@@ -139,7 +140,8 @@ async fn a_token_for_diagnosis_opens_no_keys() {
         let granted = call(&secured, "", "login", &login).await.1;
         let token = granted["token"].as_str().unwrap();
         for (endpoint, body, is_for_root) in ENDPOINTS {
-            let is_open = ["session", "cluster", "charts", "timeline", "requests", "top"].contains(&endpoint);
+            let is_open =
+                ["session", "cluster", "charts", "timeline", "requests", "top", "bundle"].contains(&endpoint);
             let if_open = if is_for_root && name != "root" { 403 } else { 200 };
             let status = call(&secured, token, endpoint, body).await.0;
             assert_eq!(status, if is_open { if_open } else { 401 }, "{endpoint}");

@@ -51,6 +51,6 @@ pub fn continue_alone<R: StateReader>(
     if is_alone && bump_revision == 0 && own_urls.as_ref() == Some(&peer_urls) {
         return Ok(false);
     }
-    log.leave_others(peer_urls, bump_revision, state.feature_level(), lineage);
+    log.leave_others(peer_urls, bump_revision, lineage);
     Ok(true)
 }

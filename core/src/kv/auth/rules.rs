@@ -173,7 +173,7 @@ impl Auth {
             Command::Txn(txn) => self.check_txn(caller, txn, leases),
             Command::LeaseRevoke(revoke) => self.check_lease(caller, revoke.lease, leases),
             Command::LeaseGrant(_) => self.check_user(caller),
-            Command::Auth(_) => self.check_root(caller),
+            Command::Auth(_) | Command::FinalizeUpgrade(_) => self.check_root(caller),
             Command::Compact(_)
             | Command::Alarm(_)
             | Command::Publish(_)

@@ -451,15 +451,7 @@ const SMALL: WalSettings = WalSettings { segment_bytes: 32 << 10, spare_segments
 fn put(key: usize) -> Command {
     let key = format!("key {key:06}").into_bytes().into();
     let value = vec![7; 1_000].into();
-    let lease = quorate_core::types::LeaseId(0);
-    Command::Put(quorate_core::command::Put {
-        key,
-        value,
-        lease,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    })
+    Command::Put(quorate_core::command::Put { key, value, ..Default::default() })
 }
 
 /// The newest journal of the state store, and the end of its last batch.

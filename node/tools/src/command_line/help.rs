@@ -67,9 +67,11 @@ snapshot restore backup.db --data-dir /var/lib/quorate
 snapshot status backup.db -w table
 snapshot hashkv backup.db
 status --endpoints 10.0.0.1:2379
+status --bundle
 subscribe news
 top
 txn --interactive
+upgrade finalize
 user add ann
 user grant-role ann app
 user revoke-role ann app

@@ -28,6 +28,7 @@ pub(super) struct Verdict {
     pub title: String,
     pub summary: String,
     pub findings: Vec<Finding>,
+    pub reminder: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -79,7 +80,7 @@ impl Verdict {
             next_step: next_step.into(),
             members,
         };
-        Self { level, title: title.into(), summary, findings: vec![finding] }
+        Self { level, title: title.into(), summary, findings: vec![finding], reminder: None }
     }
 }
 
@@ -92,6 +93,7 @@ impl Overview {
         for Finding { level, title, cause, next_step, .. } in &self.verdict.findings {
             parts.push(format!("{level:?}: {title}\n  {cause}\n  Next step: {next_step}\n"));
         }
+        parts.extend(self.verdict.reminder.iter().map(|reminder| format!("{reminder}\n")));
         if !self.members.is_empty() {
             let titles = ["MEMBER", "ID", "ROLE", "VERSION", "LAG", "DB SIZE", "CLIENT URLS"];
             parts.push(table(&titles, self.members.iter().map(|member| self.row(member))));

@@ -115,6 +115,7 @@ fn judge(members: &[Member], has_leader: bool, alarms: &[&str]) -> Verdict {
             title: "Available".into(),
             summary: summary.into(),
             findings: Vec::new(),
+            reminder: None,
         }
     }
 }

@@ -14,12 +14,13 @@ use crate::{
         audit::subject::audited,
         observations::{
             json::{HexId, now_ms},
-            reports::Report,
+            reports::{Report, Support},
         },
     },
     service::{Call, Service},
 };
 use bytes::Bytes;
+use futures::future::join;
 use quorate_core::command::{Alarm, RequestError};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -31,7 +32,13 @@ audited!("console/cluster" ClusterRequest: READS);
 
 pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, call: Call) -> Served {
     service.require_user(&call)?;
-    let reports = reports::gather(&service, Detail::Symptoms).await;
+    let is_root = service.require_root(&call).is_ok();
+    Ok(WithPermit::free(overview(&service, &call, is_root).await))
+}
+
+/// Without `is_root`, the verdict names no client.
+async fn overview<B: Backend>(service: &Service<B>, call: &Call, is_root: bool) -> Value {
+    let reports = reports::gather(service, Detail::Symptoms).await;
     let view = service.backend.current();
     let members = view.members();
     let name = |id| {
@@ -47,12 +54,12 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
         name: &name,
     };
     let leader = health.leader();
-    let is_root = service.require_root(&call).is_ok();
     let unstarted =
         members.iter().filter(|member| member.client_urls.is_empty()).map(|member| member.id).collect();
     let alarms = view.alarms().to_vec();
     let auto_join = service.server.options().auto_join;
-    let verdict = judge(&Evidence { health: &health, alarms, unstarted, is_root, auto_join });
+    let level = view.feature_levels().cluster();
+    let verdict = judge(&Evidence { health: &health, alarms, unstarted, is_root, auto_join, level });
     let members = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
     let members = members.map(|(member, report)| {
         let lag = report.as_ref().ok().zip(leader);
@@ -68,8 +75,9 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
             "may_stop": health.may_stop(member.id),
         })
     });
-    Ok(WithPermit::free(json!({
+    json!({
         "verdict": verdict,
+        "feature_level": level,
         "cluster": status.cluster.to_string(),
         "leader": leader.map(|(id, _)| HexId(id)),
         "revision": view.revision(),
@@ -77,7 +85,7 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
         "keys": scope.map_or(0, |scope| view.size(&scope).keys),
         "members": members.collect::<Value>(),
         "alarms": view.alarms().iter().map(alarm).collect::<Value>(),
-    })))
+    })
 }
 
 fn alarm(alarm: &Alarm) -> Value {
@@ -100,6 +108,28 @@ pub(super) async fn timeline<B: Backend>(service: Service<B>, _: TimelineRequest
         json!({ "id": HexId(*id), "events": events, "error": report.as_ref().err() })
     });
     Ok(WithPermit::free(json!({ "now_ms": now_ms(), "members": members.collect::<Value>() })))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct BundleRequest {}
+audited!("console/bundle" BundleRequest: READS);
+
+/// Operators send this to strangers, so it has no key, value, secret or name of a client.
+pub(super) async fn bundle<B: Backend>(service: Service<B>, _: BundleRequest, call: Call) -> Served {
+    service.require_root(&call)?;
+    let (cluster, reports) =
+        join(overview(&service, &call, false), reports::gather(&service, Detail::Bundle)).await;
+    let members = reports.iter().map(|(id, report)| match report {
+        Ok(Report { support: Some(Support { commit, flags, metrics }), events, .. }) => {
+            json!({ "id": HexId(*id), "commit": commit, "flags": flags, "events": events, "metrics": metrics })
+        }
+        Ok(_) => json!({ "id": HexId(*id), "error": "this member has newer users than the one that was asked" }),
+        Err(error) => json!({ "id": HexId(*id), "error": error }),
+    });
+    Ok(WithPermit::free(
+        json!({ "now_ms": now_ms(), "cluster": cluster, "members": members.collect::<Value>() }),
+    ))
 }
 
 #[derive(Deserialize)]

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// The endpoints that accept the token. A member that is not ready serves no others, except for the login.
-const DIAGNOSIS: &[&str] = &["/session", "/cluster", "/charts", "/timeline", "/requests", "/top"];
+const DIAGNOSIS: &[&str] = &["/session", "/cluster", "/charts", "/timeline", "/requests", "/top", "/bundle"];
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]

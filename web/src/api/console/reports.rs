@@ -6,13 +6,14 @@
 //! only root may see.
 
 use crate::{
+    api::ops::metrics,
     api_error::ApiError,
     backend::{Backend, Context},
     observe::{
         load::ranking::Measure,
         observations::{
             json::{HexId, milliseconds, now_ms, unix_ms},
-            reports::{AuthVersion, Gathered, Report},
+            reports::{AuthVersion, Gathered, Report, Support},
             symptoms::Symptoms,
         },
     },
@@ -37,9 +38,11 @@ const REPORTS_FRESH: Duration = Duration::from_millis(500);
 /// The optional part of a report.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Detail {
+pub(crate) enum Detail {
     Symptoms,
     Events,
+    /// Events, flags and metrics.
+    Bundle,
     FineSamples,
     CoarseSamples,
     Ranking(Measure),
@@ -53,7 +56,8 @@ impl Detail {
             Self::Events => 1,
             Self::FineSamples => 2,
             Self::CoarseSamples => 3,
-            Self::Ranking(by) => 4 + by as usize,
+            Self::Bundle => 4,
+            Self::Ranking(by) => 5 + by as usize,
         }
     }
 }
@@ -75,7 +79,7 @@ enum Topic {
 }
 
 /// The reports of all members. The times of their events are on this member's clock.
-pub(super) async fn gather<B: Backend>(service: &Service<B>, detail: Detail) -> Arc<Gathered> {
+pub(crate) async fn gather<B: Backend>(service: &Service<B>, detail: Detail) -> Arc<Gathered> {
     let mut last = service.server.reports().last[detail.slot()].lock().await;
     if let Some((_, gathered)) = last.as_ref().filter(|(at, _)| at.elapsed() < REPORTS_FRESH) {
         return Arc::clone(gathered);
@@ -173,6 +177,7 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
     let (fsync_median_us, fsync_longest_us) = observations.syncs_us().unzip();
     Report {
         version: env!("CARGO_PKG_VERSION").into(),
+        feature_level: view.supported_level(),
         now_ms,
         uptime_ms: now_ms.saturating_sub(unix_ms(service.server.started())),
         term: status.raft.term.0,
@@ -187,7 +192,11 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
         connected_peers: observations.connected_peers(),
         agreed_index: observations.agreed(),
         is_diverged: view.check_not_diverged().is_err(),
-        events: if detail == Detail::Events { observations.events() } else { Vec::new() },
+        events: if matches!(detail, Detail::Events | Detail::Bundle) {
+            observations.events()
+        } else {
+            Vec::new()
+        },
         samples: match detail {
             Detail::FineSamples | Detail::CoarseSamples => {
                 observations.samples().chart(detail == Detail::CoarseSamples)
@@ -198,6 +207,15 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
             Detail::Ranking(by) => Some(service.server.load().ranking(by, view.auth())),
             _ => None,
         },
+        support: (detail == Detail::Bundle).then(|| Support {
+            commit: service.server.options().commit.clone(),
+            flags: service.server.options().flags.clone(),
+            metrics: metrics::text(service)
+                .lines()
+                .filter(|line| !line.starts_with('#'))
+                .map(Into::into)
+                .collect(),
+        }),
         auth_version: AuthVersion::of(view.auth()),
         symptoms: if detail == Detail::Symptoms {
             symptoms(service, status.quota_bytes)

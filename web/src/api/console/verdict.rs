@@ -23,6 +23,8 @@ pub(super) struct Verdict {
     summary: String,
     /// The most important is first.
     findings: Vec<Finding>,
+    /// A step that the operator has left open. It is no fault, so it does not change the level.
+    reminder: Option<String>,
 }
 
 pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
@@ -74,5 +76,5 @@ pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
             format!("All {all} members answer, and {leader} is the leader.{load}"),
         ),
     };
-    Verdict { level, title, summary, findings }
+    Verdict { level, title, summary, findings, reminder: durability::open_upgrade(evidence) }
 }

@@ -2,6 +2,7 @@
 
 mod content;
 pub(crate) mod snapshot;
+mod upgrade;
 
 use crate::{
     api::grpc::convert,

@@ -135,6 +135,8 @@ fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
             rpc!(|service, request, call| Responses::many(service.content(request, &call)?))
         }
 
+        "quoratepb.Upgrade/Finalize" => unary!(service.finalize_upgrade),
+
         "grpc.health.v1.Health/Check" => probe(service, |request| one(&health::check(&request)?)),
         "grpc.health.v1.Health/Watch" => {
             probe(service, |request| Ok(Responses::many(health::watch(&request))))

@@ -20,19 +20,22 @@ use std::fmt::Write as _;
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub(super) fn response<B: Backend>(service: &Service<B>, request: &HttpRequest) -> HttpResponse {
-    let mut text = String::new();
-    let encoded = encode_registry(&mut text, &service.server.metrics().registry)
-        .and_then(|()| encode_registry(&mut text, &current_values(service)));
-    if encoded.is_err() {
-        return HttpResponse::InternalServerError().body("cannot write the metrics\n");
-    }
-    let text = prometheus_text(&text);
+    let text = text(service);
     let mut response = HttpResponse::Ok();
     response.content_type(PROMETHEUS);
     if gzip::is_accepted(request) {
         return response.insert_header(ContentEncoding::Gzip).body(gzip::compressed(&text));
     }
     response.body(text)
+}
+
+/// All metrics of this member.
+pub(crate) fn text<B: Backend>(service: &Service<B>) -> String {
+    let mut text = String::new();
+    encode_registry(&mut text, &service.server.metrics().registry)
+        .and_then(|()| encode_registry(&mut text, &current_values(service)))
+        .expect("writing to a string cannot fail");
+    prometheus_text(&text)
 }
 
 type Labels = Vec<(&'static str, String)>;

@@ -71,6 +71,7 @@ impl JsonTokens {
     /// # Errors
     /// The key that is missing or invalid, and the reason.
     pub fn new(method: SignMethod, ttl: Duration, private: &[u8], public: &[u8]) -> Result<Self, String> {
+        super::signatures::install();
         let Keys { signing, checking } = keys::read(method, private, public)?;
         let mut validation = Validation::new(method.0);
         // `Claims` checks the expiry. etcd requires no other claims.

@@ -75,12 +75,10 @@ type Public = Vec<u8>;
 pub(super) fn read(SignMethod(method): SignMethod, private: &[u8], public: &[u8]) -> Result<Keys, String> {
     let kind = match method {
         Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => {
-            if private.is_empty() {
-                return Err(format!("missing key data: {method:?} needs a secret in priv-key"));
-            }
+            let missing = |_| format!("missing key data: {method:?} needs a secret in priv-key");
             return Ok(Keys {
-                signing: Some(EncodingKey::from_secret(private)),
-                checking: vec![DecodingKey::from_secret(private)],
+                signing: Some(EncodingKey::from_secret(private).map_err(missing)?),
+                checking: vec![DecodingKey::from_secret(private).map_err(missing)?],
             });
         }
         Algorithm::ES256 => Kind::Curve(P256, &ECDSA_P256_SHA256_FIXED_SIGNING),

@@ -265,6 +265,7 @@ audited! {
         subject.range(&request.key, &request.range_end);
     };
     "quoratepb.Backup/Content" quoratepb::ContentRequest: READS;
+    "quoratepb.Upgrade/Finalize" quoratepb::FinalizeRequest: CHANGES;
     "v3lockpb.Lock/Lock" lock::LockRequest: CHANGES, |request, subject| subject.key(&request.name);
     "v3lockpb.Lock/Unlock" lock::UnlockRequest: CHANGES, |request, subject| subject.key(&request.key);
     "v3electionpb.Election/Campaign" election::CampaignRequest: CHANGES, |request, subject| {

@@ -72,6 +72,7 @@ impl RequestKind {
             Command::Auth(_) => Self::Auth,
             Command::ConfirmLog(_)
             | Command::AnnounceLevel(_)
+            | Command::FinalizeUpgrade(_)
             | Command::BumpRevision(_)
             | Command::Lineage(_)
             | Command::Import(_) => Self::Internal,

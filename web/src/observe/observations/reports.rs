@@ -3,7 +3,9 @@
 use super::{TimedEvent, json::HexId, samples::Sample, symptoms::Symptoms};
 use crate::observe::load::ranking::Ranking;
 use futures::future::BoxFuture;
-use quorate_core::{consensus::DiskShortage, kv::auth::Auth, types::MemberId};
+use quorate_core::{
+    cluster::feature_level::FeatureLevel, consensus::DiskShortage, kv::auth::Auth, types::MemberId,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{
@@ -23,6 +25,8 @@ pub type AskMember =
 #[serde(default)]
 pub(crate) struct Report {
     pub version: String,
+    /// The newest level that the release of the member supports.
+    pub feature_level: FeatureLevel,
     /// The member's own clock, in milliseconds since 1970.
     pub now_ms: u64,
     pub uptime_ms: u64,
@@ -45,8 +49,20 @@ pub(crate) struct Report {
     pub samples: Vec<Sample>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ranking: Option<Ranking>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub support: Option<Support>,
     pub symptoms: Symptoms,
     pub auth_version: AuthVersion,
+}
+
+/// The part of a report for `quorate status --bundle`. It has no key, value or secret.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Support {
+    pub commit: String,
+    pub flags: BTreeMap<String, String>,
+    /// The samples of `/metrics`, one line each.
+    pub metrics: Vec<String>,
 }
 
 /// Orders the states of users and roles.
@@ -69,6 +85,7 @@ impl Report {
     pub fn visible_at(mut self, other: AuthVersion) -> Self {
         if other < self.auth_version {
             self.ranking = None;
+            self.support = None;
             self.symptoms.busiest_client = None;
             self.symptoms.busiest_writer = None;
             if self.auth_version.is_enabled && !other.is_enabled {
@@ -104,7 +121,7 @@ type Dated = (Instant, Arc<Gathered>);
 pub(crate) struct Reports {
     pub ask: OnceLock<AskMember>,
     /// The last reports with each kind of detail. The lock is held while they are gathered.
-    pub last: [Mutex<Option<Dated>>; 7],
+    pub last: [Mutex<Option<Dated>>; 8],
 }
 
 impl fmt::Debug for Reports {

@@ -57,3 +57,20 @@ pub(super) fn replaced(evidence: &Evidence<'_>) -> Option<Finding> {
     let next_step = "Read the log of this member, and check its disk. This finding ends after an hour.";
     (age_ms < RECENT_MS).then(|| Finding::new(Kind::Replaced, vec![name], cause, next_step))
 }
+
+/// A reminder while members run a release whose formats the cluster does not use yet.
+pub(super) fn open_upgrade(evidence: &Evidence<'_>) -> Option<String> {
+    let newest = evidence.answers().map(|(_, report)| report.feature_level).max()?;
+    let earlier = evidence.those(|report| report.feature_level < newest);
+    let next_step = if earlier.is_empty() {
+        "Once you trust the new release, run".into()
+    } else {
+        format!("Upgrade {}, and then run", evidence.list(&earlier))
+    };
+    (newest > evidence.level).then(|| {
+        format!(
+            "The upgrade is not final: members can still return to the earlier release. {next_step} `quorate \
+             upgrade finalize`."
+        )
+    })
+}

@@ -5,7 +5,7 @@ use crate::{
     api::console::{size::size_text, stopping::Health},
     observe::observations::{json::HexId, reports::Report},
 };
-use quorate_core::{command::Alarm, types::MemberId};
+use quorate_core::{cluster::feature_level::FeatureLevel, command::Alarm, types::MemberId};
 use std::collections::BTreeSet;
 
 /// A link is slow from this round trip on: the default interval of heartbeats.
@@ -20,6 +20,8 @@ pub(in crate::api::console) struct Evidence<'a> {
     pub is_root: bool,
     /// Whether members replace themselves.
     pub auto_join: bool,
+    /// The feature level of the cluster.
+    pub level: FeatureLevel,
 }
 
 impl Evidence<'_> {

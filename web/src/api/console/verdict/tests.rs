@@ -83,6 +83,7 @@ impl Case {
             unstarted: self.unstarted,
             is_root: self.is_root,
             auto_join: false,
+            level: Default::default(),
         })
     }
 
