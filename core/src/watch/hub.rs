@@ -460,11 +460,7 @@ impl<H: History> WatchHub<H> {
         let Some((mut events, mut through)) =
             slice.ok().and_then(|slice| self.complete_slice(group.cursor, slice, budget))
         else {
-            // If the view's compact revision does not explain the gap, the hub retries later: either a newer
-            // view will arrive, or the store is broken and the member is about to stop.
-            if !self.cancel_compacted(group, out) {
-                self.stalled_until = self.now + STALL_RETRY;
-            }
+            self.on_unreadable(group, out);
             return read;
         };
         if through > stop {
@@ -479,9 +475,19 @@ impl<H: History> WatchHub<H> {
                 group.cursor = delivered.through.unwrap_or(through);
                 read.bytes += delivered.previous_bytes;
             }
-            Err(_) => self.stalled_until = self.now + STALL_RETRY,
+            // A slice has only the first event of a large revision, so a gap may show only now.
+            Err(_) => self.on_unreadable(group, out),
         }
         read
+    }
+
+    /// Compacted events never return, so another attempt would hold up all watches of the hub for ever. If the
+    /// view's compact revision does not explain the failure, the hub retries later: either a newer view will
+    /// arrive, or the store is broken and the member is about to stop.
+    fn on_unreadable(&mut self, group: &mut WatcherGroup, out: &mut Outlet<'_>) {
+        if !self.cancel_compacted(group, out) {
+            self.stalled_until = self.now + STALL_RETRY;
+        }
     }
 
     /// Returns a slice and its last revision, or `None` if the slice has gaps. Each revision changes a key,

@@ -9,7 +9,7 @@ use quorate_core::kv::mvcc::{Meter, at_once};
 use quorate_core::machine::{Machine, MachineLimits, View};
 use quorate_core::storage::{Table, revision_key};
 use quorate_core::types::{KeyRange, LeaseId, Now, Revision, RevisionId, StreamId};
-use quorate_core::watch::{Hub, HubInput, HubLimits, WatchEvent, WatchRequest, WatchResponse};
+use quorate_core::watch::{Canceled, Hub, HubInput, HubLimits, WatchEvent, WatchRequest, WatchResponse};
 use quorate_testkit::MemoryStore;
 use std::ops::ControlFlow;
 
@@ -129,6 +129,37 @@ fn unread_events_equal_those_that_a_hub_holds_even_after_a_compaction() {
             [held, unread].map(|all| Vec::from_iter(all.into_iter().map(|of| read(&view, of))));
         assert!(held.len() > 2 && held == unread);
     }
+}
+
+/// The cache still has the large revision, but not the keys of the delete after it. So the hub sees no gap before it
+/// reads to the end of this revision.
+#[test]
+fn a_compaction_of_an_unsent_large_revision_cancels_only_its_watches() {
+    let mut member =
+        Member::with(MachineLimits { tombstone_bytes: 100, cached_bytes: 1 << 20, ..limits(10) });
+    let limits = HubLimits { large_bytes: 1_000, ..HubLimits::default() };
+    let mut hub = Hub::new(limits, member.machine.view(), Now::default());
+    let mut effects = Vec::new();
+    let mut step = |input| {
+        hub.step(Now::default(), input, &mut effects);
+        hub.flush(Now::default(), &mut effects);
+    };
+    let create = || HubInput::Create(StreamId(1), WatchRequest { range: all(), ..WatchRequest::default() });
+    step(HubInput::Open(StreamId(1)));
+    step(create());
+    let puts = (0..200).map(|number| Op::Put(put(&format!("k{number:04}"), "v")));
+    member.apply(&Command::Txn(then(puts.collect()))).unwrap();
+    member.apply(&Command::DeleteRange(DeleteRange { range: all(), prev_kv: false })).unwrap();
+    member.apply(&Command::Put(put("a", "v"))).unwrap();
+    compact(&mut member, 4);
+    step(HubInput::Published(member.machine.view()));
+    step(create());
+    member.apply(&Command::Put(put("later", "v"))).unwrap();
+    step(HubInput::Published(member.machine.view()));
+
+    let responses = effects.into_iter().map(|effect| effect.response).filter(|response| !response.created);
+    let seen = Vec::from_iter(responses.map(|of| (of.watch.0, of.canceled, of.events.len())));
+    assert_eq!(seen, [(0, Some(Canceled::Compacted(Revision(4))), 0), (1, None, 1)]);
 }
 
 #[test]
