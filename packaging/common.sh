@@ -43,7 +43,8 @@ use_pinned_compilers() {
 # Builds programs that contain no path of this machine. The target may end with a version of glibc.
 compile() { # compile TARGET PROFILE OPTION..
   local triple=${1%%.*} crates=${CARGO_HOME:-$HOME/.cargo}/registry/src flags='"-Clink-arg=-Wl,--build-id=sha1"' pair folder
-  local pairs=("$PWD=." "$target=target" "$(rustc --print sysroot)/lib/rustlib/src/rust=rust")
+  # Without the component rust-src, the standard library has this last name anyway.
+  local pairs=("$PWD=." "$target=target" "$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc -vV | sed -n 's/^commit-hash: //p')")
   rustup target list --installed | grep -x "$triple" >/dev/null || rustup target add "$triple" ||
     fail "rustup cannot install Rust's standard library for $triple, see above"
   cargo fetch --quiet --locked

@@ -51,7 +51,8 @@ jobs:
   stage:
     name: ${{ matrix.stage }}
     needs: [build, list]
-    runs-on: ubuntu-latest
+    # GitHub's machines have no cgroups v1.
+    runs-on: ${{ contains(fromJSON('["kubeadm", "helm"]'), matrix.stage) && vars.KUBERNETES_RUNNER || 'ubuntu-latest' }}
     # An hour for the stage, and the builds of a fresh clone.
     timeout-minutes: 90
     container:

@@ -6,7 +6,7 @@
 //! upgraded to a test build that has the next feature level, and a new field in a put.
 
 use Release::{Earlier, Later};
-use harness::prelude::*;
+use harness::{backup, prelude::*};
 use quorate_core::cluster::feature_level::FeatureLevel;
 use std::process::Command;
 
@@ -113,7 +113,17 @@ async fn a_new_cluster_has_no_upgrade_to_finalize() -> Result<()> {
         eventually("the level rises", has_risen).await?;
     }
     assert!(!status(&cluster)?.contains(REMINDER));
-    assert_new_field_works(&cluster).await
+    assert_new_field_works(&cluster).await?;
+
+    // A restore is the way back after a final upgrade, so the later release must not finalize it.
+    let snapshot = backup::save(&cluster, &[])?;
+    let mut restored = Cluster::prepare(Server::Quorate, 1, &[])?;
+    backup::restore(&programs::test_build()?, &snapshot, &restored.members[0])?;
+    start_alone(&mut restored.members[0], Later).await?;
+    assert!(status(&restored)?.contains(REMINDER));
+    start_alone(&mut restored.members[0], Earlier).await?;
+    assert_eq!(restored.value(NEW_FIELD_KEY).await?, "first");
+    Ok(())
 }
 
 fn finalize(cluster: &Cluster) -> Result<String> {

@@ -108,8 +108,8 @@ fn judge(members: &[Member], has_leader: bool, alarms: &[&str]) -> Verdict {
         let cause = format!("These members do not answer or have no leader: {}.", missing.join(", "));
         Verdict::of(Level::Warning, "member_down", "Member down", cause, next_step, missing)
     } else {
-        let summary = "All members answer and have a leader, and no alarm is raised. Disks, links, load, quota and \
-                       certificates were not checked: that needs the console of Quorate at this endpoint.";
+        let summary = "All members answer and have a leader, and no alarm is raised. Disks, links, load, quota, \
+                       certificates and upgrades were not checked: that needs the console of Quorate at this endpoint.";
         Verdict {
             level: Level::Healthy,
             title: "Available".into(),
