@@ -194,7 +194,7 @@ impl<'a> Injection<'a> {
         Ok(broken > 0)
     }
 
-    /// Follows the steps of etcd's guide to replacing a member.
+    /// Follows the steps of etcd's guide to replacing a member. With `--auto-join`, the member does them itself.
     async fn replace(&mut self, has_lost_disk: bool) -> Result<()> {
         let (victim, clients) = (self.victim, self.clients);
         self.begin(if has_lost_disk {
@@ -203,15 +203,27 @@ impl<'a> Injection<'a> {
             "VICTIM is removed, and joins as a learner"
         });
         let id = administer(clients, "name a member", self.testbed.cluster.members[victim].id()).await?;
+        let flags = &self.testbed.cluster.members[victim].arguments;
+        let joins_itself =
+            flags.iter().any(|flag| ["--auto-join", "--auto-join=true"].contains(&flag.as_str()));
         if has_lost_disk {
             self.testbed.kill(victim, &clients.recorder)?;
         }
-        administer(clients, "remove the member", self.testbed.cluster.remove(id)).await?;
+        if !(joins_itself && has_lost_disk) {
+            administer(clients, "remove the member", self.testbed.cluster.remove(id)).await?;
+        }
         if !has_lost_disk {
             self.testbed.kill(victim, &clients.recorder)?;
         }
         self.testbed.wipe(victim)?;
         self.last(&self.others).await?;
+        if joins_itself {
+            self.testbed.spawn(victim)?;
+            let client = &self.testbed.cluster.members[victim].client;
+            let votes = eventually("the member votes", async || Ok(!client.status().await?.is_learner));
+            let joined = administer(clients, "accept the member", votes).await;
+            return Ok(self.testbed.ensure_running(&ALL).and(joined)?);
+        }
         let id =
             administer(clients, "add the member", self.testbed.cluster.add(victim, !has_lost_disk)).await?;
         // A new member exits if it asks a member that has not applied the change yet.
