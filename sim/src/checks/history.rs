@@ -54,7 +54,7 @@ pub fn witness(
                 Step::NoSpace(no_space.values().any(|active| *active))
             }
             // The requests of operators are not in the history.
-            (_, Ok(Command::Alarm(_) | Command::Auth(_))) => continue,
+            (_, Ok(Command::Alarm(_) | Command::Auth(_) | Command::FinalizeUpgrade(_))) => continue,
             (Some(op), _) => Step::Operation(*op),
             (_, Ok(Command::LeaseExpire(expire))) => {
                 // The lease was revoked in the meantime. If it was granted again, the entry does not concern
