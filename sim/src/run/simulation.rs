@@ -165,8 +165,11 @@ impl Simulation {
         self.world.trace.hash.mix(logs.committed().0);
 
         let open = sessions.watches.iter().filter(|(_, watch)| is_quiet && !watch.ended);
-        // A member of the lost cluster never learns of later changes.
-        let open = open.filter(|(_, watch)| !self.world.members[watch.member].left_behind);
+        // A member of the lost cluster never learns of later changes. Nor does a process that has joined with a
+        // membership change that was never committed.
+        let members = &self.world.members;
+        let open =
+            open.filter(|(_, watch)| !members[watch.member].left_behind && members.is_member(watch.member));
         let open = open.map(|(op, _)| *op).collect();
         let outcomes = Outcomes {
             violation,

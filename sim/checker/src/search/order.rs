@@ -79,8 +79,9 @@ impl Causes {
 
 impl Search<'_> {
     fn run(mut self) -> Result<Stats, Failure> {
-        // The order that explains the most revisions gives the clearest violation.
-        let mut furthest: Option<(i64, Violation)> = None;
+        // The order that explains the most revisions gives the clearest violation. Leases are checked last,
+        // so an order that fails only there explains everything else.
+        let mut furthest: Option<((i64, bool), Violation)> = None;
         loop {
             let revision = self.model.revision();
             self.budget.require(|| format!("the writes with an unknown outcome near revision {revision}"))?;
@@ -89,8 +90,9 @@ impl Search<'_> {
                 Ok(Some(stats)) => return Ok(stats),
                 Err(violation) => violation,
             };
+            let progress = (revision, violation.property == Property::Lease);
             let best =
-                furthest.take().filter(|(reached, _)| *reached >= revision).unwrap_or((revision, violation));
+                furthest.take().filter(|(reached, _)| *reached >= progress).unwrap_or((progress, violation));
             while !self.try_next_effect() {
                 if self.gaps.pop().is_none() {
                     return Err(best.1.into());

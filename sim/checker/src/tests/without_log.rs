@@ -101,6 +101,21 @@ fn only_a_revocation_ends_a_lease_early() {
 }
 
 #[test]
+fn an_early_end_of_a_lease_is_not_blamed_on_a_watch() {
+    let (mut script, keys) = (Script::default(), Keys::below(b"k"));
+    script.done(Request::LeaseGrant { lease: 7, ttl_s: 10 });
+    for (key, lease) in [("k/a", 7), ("k/b", 0), ("z", 0)] {
+        script.done(put_with(key.into(), lease));
+    }
+    let watch = script.watch(Watch { keys: keys.clone(), ..Watch::default() });
+    // This delete would explain the event, too, but then the watch would lack another one.
+    script.lost(Request::DeleteRange(DeleteRange { keys, prev_kv: false }), false);
+    script.model.apply(&Request::LeaseRevoke { lease: 7 }).expect("valid");
+    script.events(watch, script.true_events(5));
+    assert_eq!(script.breaks_without_log().property, Property::Lease);
+}
+
+#[test]
 fn a_lease_that_returns_is_found() {
     let mut script = expired_after(15);
     keep_alive(&mut script, Some((10, 10)));
