@@ -11,6 +11,8 @@ declare -A processors=([amd64]=x86_64 [arm64]=aarch64)
 version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 work=$target/packaging
+# In a shared folder, these builds and the usual ones would replace each other's build scripts and macros.
+compiled=$work/cargo
 
 # Files in the packages get the time of the commit.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s)
@@ -52,7 +54,8 @@ compile() { # compile TARGET PROFILE OPTION..
   for folder in "$crates"/*; do pairs+=("$folder=crates"); done
   for pair in "${pairs[@]}"; do flags+=",\"--remap-path-prefix=$pair\""; done
   CFLAGS="-g0 ${pairs[*]/#/-ffile-prefix-map=}" QUORATE_PACKAGED=1 QUORATE_COMMIT=$(packaging/commit) \
-    cargo zigbuild --locked --target "$1" --profile "$2" --config "target.$triple.rustflags=[$flags]" "${@:3}" ||
+    cargo zigbuild --locked --target "$1" --profile "$2" --target-dir "$compiled" \
+    --config "target.$triple.rustflags=[$flags]" "${@:3}" ||
     fail "the build for $triple has failed, see above"
 }
 

@@ -5,7 +5,7 @@ use crate::client::{ANSWER_LIMIT, Client, call::rpc, member_status};
 use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
 use quorate_web::proto::etcdserverpb::{Member, MemberRemoveRequest, cluster_client::ClusterClient};
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 /// After a removal, the others may have to elect a leader and connect to it.
@@ -14,8 +14,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 pub async fn run(client: &Client, page: &mut Page, names: &[String]) -> Result<()> {
     let members = list(client, Consistency::Linearizable).await.context("cannot check the members")?.members;
-    let named = |name: &String| members.iter().find(|member| member.name == *name && !member.is_learner);
-    let kept = Vec::from_iter(names.iter().filter_map(named));
+    let kept = voters(&members, names);
     let clients = join_all(kept.iter().map(|member| serving(client, member))).await;
     let down = kept
         .iter()
@@ -42,6 +41,13 @@ pub async fn run(client: &Client, page: &mut Page, names: &[String]) -> Result<(
     }
     page.line("The members are ready for a rolling restart");
     Ok(())
+}
+
+/// The voters with these names, in their order. A repeated name counts once.
+fn voters<'a>(members: &'a [Member], names: &[String]) -> Vec<&'a Member> {
+    let mut seen = BTreeSet::new();
+    let named = |name: &String| members.iter().find(|member| member.name == *name && !member.is_learner);
+    names.iter().filter(|name| seen.insert(*name)).filter_map(named).collect()
 }
 
 /// `serves` has each voter, in the order of the restarts. A restart waits until its member serves.
@@ -76,6 +82,12 @@ async fn remove_one(client: &Client, names: &[String]) -> Result<Option<String>>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_repeated_name_does_not_count_as_a_second_voter() {
+        let members = ["a", "b"].map(|name| Member { name: name.into(), ..Member::default() });
+        assert_eq!(voters(&members, &["b", "a", "b"].map(String::from)), [&members[1], &members[0]]);
+    }
 
     #[test]
     fn a_rollout_may_stop_a_serving_member_only_if_a_majority_remains() {
