@@ -130,7 +130,6 @@ async fn catch_up(shape: Shape, speed: Speed) -> Result<()> {
     test.install(RECEIVER).await?;
     let sent = test.sent()?;
     println!("{sent} bytes were sent for a state of {whole}");
-    // Until the leader has connected again, it sends through the connection that the receiver has opened.
     assert!(
         test.link.delayed_bytes() >= shape.keys * shape.value_bytes / 2,
         "the snapshot has bypassed the link"
@@ -162,7 +161,7 @@ impl Transfer {
             "--quota-backend-bytes=-1",
         ];
         let mut cluster = Cluster::prepare(Server::Quorate, 3, &flags)?;
-        let link = Link::new(&mut cluster.members[RECEIVER])?;
+        let link = Link::new(&mut cluster.members, RECEIVER)?;
         cluster.start_all().await?;
         cluster.move_leader(0).await?;
         // An election may fail some of the writes.

@@ -51,6 +51,10 @@ impl Wire {
         self.0.send_replace(State::default());
     }
 
+    pub fn is_limited(&self) -> bool {
+        self.0.borrow().limit.is_some()
+    }
+
     /// The number of bytes that were slowed down or held back since the last change.
     pub fn delayed_bytes(&self) -> usize {
         self.0.borrow().delayed_bytes

@@ -474,16 +474,17 @@ impl World {
 
     /// Keeps the member's writes pending until `resume_disk`.
     pub fn stall_disk(&mut self, id: u64) {
-        self.members.get_mut(&id).unwrap().disk_stalled = true;
+        // A write that stayed in the queue could overtake an earlier one that waits for the end of the stall.
+        let pending = self.take_pending_writes(id);
+        let member = self.members.get_mut(&id).unwrap();
+        member.disk_stalled = true;
+        member.stalled.extend(pending);
     }
 
     pub fn resume_disk(&mut self, id: u64) {
         let member = self.members.get_mut(&id).unwrap();
         member.disk_stalled = false;
-        let mut stalled = std::mem::take(&mut member.stalled);
-        // Writes become durable in order, including those that were pending when the stall began.
-        stalled.sort_by_key(|event| if let Event::Durable { number, .. } = event { number.0 } else { 0 });
-        for event in stalled {
+        for event in std::mem::take(&mut member.stalled) {
             self.write(id, event);
         }
     }
@@ -500,16 +501,17 @@ impl World {
 
     /// Completes the pending writes without notifying the member.
     pub fn land_writes(&mut self, id: u64) {
-        let is_pending = |event: &Event| matches!(event, Event::Durable { member, .. } if *member == id);
-        let landing: Vec<_> =
-            self.queue.iter().filter(|(_, event)| is_pending(event)).map(|(at, _)| *at).collect();
-        for at in landing {
-            let Some(Event::Durable { ops, .. }) = self.queue.remove(&at) else {
-                unreachable!("found above")
-            };
+        for event in self.take_pending_writes(id) {
+            let Event::Durable { ops, .. } = event else { unreachable!("only writes were taken") };
             let segments = &mut self.members.get_mut(&id).unwrap().segments;
             ops.into_iter().for_each(|op| execute(segments, op));
         }
+    }
+
+    /// Removes the member's writes from the queue, in their order.
+    fn take_pending_writes(&mut self, id: u64) -> Vec<Event> {
+        let is_pending = |event: &Event| matches!(event, Event::Durable { member, .. } if *member == id);
+        self.queue.extract_if(.., |_, event| is_pending(event)).map(|(_, event)| event).collect()
     }
 
     /// Crashes a member. Writes that are not durable are lost.
@@ -746,9 +748,6 @@ impl World {
                 let member = self.members.get_mut(&id).unwrap();
                 if member.restarts != restarts {
                     return;
-                }
-                if member.disk_stalled {
-                    return member.stalled.push(Event::Durable { member: id, restarts, number, ops });
                 }
                 ops.into_iter().for_each(|op| execute(&mut member.segments, op));
                 self.step(id, ConsensusInput::Durable(number));

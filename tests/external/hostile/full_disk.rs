@@ -214,10 +214,9 @@ async fn a_member_that_is_short_of_room_ends_a_slow_read_of_a_compacted_state() 
             disk.run(&["sh", "-c", &other])?;
         }
         tokio::time::sleep(Duration::from_secs(4)).await;
-        ends.push(
-            stalled.events(20).await.map(drop).map_err(|status| status.message().contains("too slowly")),
-        );
+        ends.push(stalled.events(20).await.map_or_else(|status| status.to_string(), |_| "complete".into()));
     }
-    assert_eq!(ends, [Ok(()), Err(true)]);
+    assert_eq!(ends[0], "complete");
+    assert_contains(&ends[1], &["too slowly"]);
     fixture.check_unharmed(&[0]).await
 }

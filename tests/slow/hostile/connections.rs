@@ -191,15 +191,18 @@ async fn fifty_clients_that_read_all_keys_at_once_need_little_memory() -> Result
 async fn websocket_watches_that_do_not_read_are_closed_and_need_little_memory() -> Result<()> {
     const WATCHERS: usize = 20;
     let fixture = Fixture::start(1, &["--unsafe-no-fsync", "--memory-budget-bytes=268435456"]).await?;
-    let watch = || {
+    let open = |range: &str| {
         let stream = TcpStream::connect(&fixture.address)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.set_write_timeout(Some(Duration::from_secs(1)))?;
         let (mut client, _) = tungstenite::client(format!("ws://{}/v3/watch", fixture.address), stream)?;
-        client.send(r#"{"create_request":{"key":"AA==","range_end":"AA=="}}"#.into())?;
+        client.send(format!(r#"{{"create_request":{{{range}}}}}"#).into())?;
         assert_contains(client.read()?.to_text()?, &["created"]);
         anyhow::Ok(client)
     };
+    let watch = || open(r#""key":"AA==","range_end":"AA==""#);
+    // It gets no event, so only the pings can reveal that it does not read.
+    let _idle = open(r#""key":"/w==""#)?;
     let _held = (0..WATCHERS).map(|_| watch()).collect::<Result<Vec<_>>>()?;
     // The largest frame that the protocol allows. The member must not buffer data that is not a valid
     // request.
@@ -220,5 +223,7 @@ async fn websocket_watches_that_do_not_read_are_closed_and_need_little_memory() 
     assert_contains(reading.read()?.to_text()?, &["events"]);
     drop((reading, endless));
     fixture.members[0].wait_logged(&["the WebSocket client does not answer pings or read responses"]).await?;
+    let closed = async || Ok(fixture.members[0].log_text()?.matches("client does not").count() > WATCHERS);
+    eventually("each watcher that does not read is closed", closed).await?;
     fixture.check_unharmed(&[0]).await
 }

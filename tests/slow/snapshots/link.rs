@@ -1,5 +1,5 @@
-//! A simulated link to a member. The test forwards the connections from other members, and delays their data.
-//! Clients connect directly.
+//! A simulated link to a member. The test forwards the connections between members, and delays the data for this
+//! member. Clients connect directly.
 
 use harness::{
     prelude::*,
@@ -11,23 +11,15 @@ use tokio::net::{TcpListener, TcpStream};
 /// The link exists until this value is dropped.
 pub struct Link {
     wire: Arc<Wire>,
-    _forwarding: Load,
+    _forwarding: Vec<Load>,
 }
 
 impl Link {
-    /// Puts an unlimited link in front of a member that has not started yet.
-    pub fn new(member: &mut Member) -> Result<Self> {
-        let (outer, inner, wire) = (member.peer.clone(), free_address()?, Arc::<Wire>::default());
-        member.set("--listen-peer-urls", &format!("http://{inner}"));
-        let shared = Arc::clone(&wire);
-        let forwarding = Load::start(Pace::Clients(1, Duration::ZERO), async move |_, _| {
-            let listener = TcpListener::bind(&outer).await?;
-            loop {
-                let ((mut from, _), wire) = (listener.accept().await?, Arc::clone(&shared));
-                let Ok(mut to) = TcpStream::connect(&inner).await else { continue };
-                tokio::spawn(async move { wire::connect(&mut from, &mut to, &wire, &Wire::default()).await });
-            }
-        });
+    /// Puts an unlimited link in front of the member `behind`. No member may have started yet.
+    pub fn new(members: &mut [Member], behind: usize) -> Result<Self> {
+        let wire = Arc::<Wire>::default();
+        let forward = |(index, member)| forward(member, index == behind, Arc::clone(&wire));
+        let forwarding = members.iter_mut().enumerate().map(forward).collect::<Result<_>>()?;
         Ok(Self { wire, _forwarding: forwarding })
     }
 
@@ -39,4 +31,21 @@ impl Link {
     pub fn delayed_bytes(&self) -> usize {
         self.wire.delayed_bytes()
     }
+}
+
+/// A member also receives through the connections that it opens. The other members are connected before the link is
+/// limited, so their later connections count as those of the member behind the link.
+fn forward(member: &mut Member, is_behind: bool, wire: Arc<Wire>) -> Result<Load> {
+    let (outer, inner) = (member.peer.clone(), free_address()?);
+    member.set("--listen-peer-urls", &format!("http://{inner}"));
+    Ok(Load::start(Pace::Clients(1, Duration::ZERO), async move |_, _| {
+        let listener = TcpListener::bind(&outer).await?;
+        loop {
+            let (mut from, _) = listener.accept().await?;
+            let Ok(mut to) = TcpStream::connect(&inner).await else { continue };
+            let wire_if = |passes| if passes { Arc::clone(&wire) } else { Arc::default() };
+            let (forth, back) = (wire_if(is_behind), wire_if(!is_behind && wire.is_limited()));
+            tokio::spawn(async move { wire::connect(&mut from, &mut to, &forth, &back).await });
+        }
+    }))
 }
