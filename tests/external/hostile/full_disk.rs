@@ -217,6 +217,12 @@ async fn a_member_that_is_short_of_room_ends_a_slow_read_of_a_compacted_state() 
         ends.push(stalled.events(20).await.map_or_else(|status| status.to_string(), |_| "complete".into()));
     }
     assert_eq!(ends[0], "complete");
-    assert_contains(&ends[1], &["too slowly"]);
+    // The status follows a part of a message, so the client reports only that this message is incomplete.
+    assert_contains(&ends[1], &["Unexpected EOF"]);
+    let labels = r#"grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream""#;
+    assert_eq!(
+        client.metric(&format!(r#"grpc_server_handled_total{{grpc_code="Unavailable",{labels}}}"#))?,
+        1.0
+    );
     fixture.check_unharmed(&[0]).await
 }

@@ -65,9 +65,12 @@ impl Draw {
         all.push(Management::Enable(AuthEnableRequest {}));
         let all = all.into_iter().map(Request::Manage).chain(USERS.map(|name| log_in(name, PASSWORDS[0])));
         // Occasionally a step is missing.
-        let steps = all
+        let mut steps = all
             .map(|request| Step { request, json: self.random.one_in(6), caller: Caller::Anonymous })
             .collect::<Vec<_>>();
+        // Most random watches are denied or get no event.
+        let all_keys = WatchCreateRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+        steps.push(Step { request: Request::Watch(0, all_keys), json: false, caller: Caller::User(ROOT) });
         steps.into_iter().filter(|_| !self.random.one_in(60)).collect()
     }
 
