@@ -193,6 +193,7 @@ impl Rules {
             Command::Auth(change) => {
                 Verdict::of(is_root == Some(true) && self.clone().change(change).is_ok())
             }
+            Command::FinalizeUpgrade(_) => Verdict::of(is_root == Some(true)),
             _ => Verdict::Allowed,
         }
     }
