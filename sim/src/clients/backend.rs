@@ -41,8 +41,10 @@ impl SimBackend {
 
     pub fn publish(&self, view: &SharedView, raft: RaftStatus) {
         let (mut published, index) = (self.published(), view.v2_index());
+        // As in a real member: waiters got no event from a diverged state, and its repair may leave the index as it was.
+        let is_back = published.view.check_not_diverged().is_err() && view.check_not_diverged().is_ok();
         (published.view, published.raft) = (Arc::clone(view), raft);
-        published.v2_index.send_if_modified(|before| std::mem::replace(before, index) != index);
+        published.v2_index.send_if_modified(|before| std::mem::replace(before, index) != index || is_back);
     }
 
     pub fn set_clocks(&self, clocks: impl Iterator<Item = WallMs>) {
