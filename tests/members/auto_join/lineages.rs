@@ -166,7 +166,10 @@ async fn a_forced_cluster_takes_no_member_with_later_writes_and_is_forced_only_o
     for member in &mut cluster.members[1..] {
         member.start_failing(&["was left behind", "snapshot save"]).await?;
         let data = member.data_dir.display().to_string();
-        programs::run_quorate(&["snapshot", "save", &format!("{data}.db"), "--data-dir", &data])?;
+        let file = format!("{data}.db");
+        let keys = member.option("--encryption-key-file").map(|file| format!("--encryption-key-file={file}"));
+        let save = ["snapshot", "save", &file, "--data-dir", &data];
+        programs::run_quorate(&Vec::from_iter(save.into_iter().chain(keys.as_deref())))?;
         fs::remove_dir_all(&data)?;
     }
     scale(&mut cluster, 3).await?;
