@@ -8,7 +8,6 @@ use crate::engine::counters::FaultClass;
 use crate::engine::text::{Text, about};
 use crate::member::event::Event;
 use crate::member::members::index_of;
-
 use crate::setting::phase::Phase;
 use quorate_core::member::{DigestEvent, LogEffect, MemberEvent, SnapshotEvent, StateEffect};
 

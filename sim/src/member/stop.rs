@@ -115,7 +115,6 @@ impl Hosts<'_> {
         }
         match down {
             Some(down) => self.kill(member, Some(down)),
-
             None => self.world.verdict.report(Checker::Health, about!([member], "{member} stops: {reason}")),
         }
     }
