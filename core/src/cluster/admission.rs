@@ -231,9 +231,10 @@ impl Facts {
             Self { cluster: Cluster::Other, .. } => Verdict::OtherCluster,
             Self { is_removed: true, .. } => Verdict::Removed,
             Self { has_own_id: true, .. } => Verdict::OwnId,
-            // A new member stays accepted while the cluster learns that it has started.
-            Self { earlier: Earlier::Same, lacks_confirmed: false, .. } => Verdict::Accepted,
+            // This member may have accepted the same process while it knew nothing. A new member gets this verdict only
+            // for a late hello, and ignores it.
             Self { is_fresh: true, has_started: true, .. } => Verdict::Wiped,
+            Self { earlier: Earlier::Same, lacks_confirmed: false, .. } => Verdict::Accepted,
             Self { earlier: Earlier::Answers, lacks_confirmed: false, .. } => Verdict::Cloned,
             // The earlier process had a log, at least the bootstrap entries. This process has no entry from a
             // leader and no later incarnation, so the data was wiped.
@@ -364,12 +365,11 @@ impl Admission {
         let is_ancestor = peer.lineage.is_some_and(|theirs| roster.lineage.fork_from(theirs).is_some());
         // A sole founder needs no consent, and may have the flags of a cluster that has since changed its id.
         let has_our_token = self.token.is_some() && self.token == peer.token && roster.members.len() == 1;
-        let lists = |member| roster.members.iter().any(|known| known.id == member);
         // Of two clusters with the same founders, the one that has grown is probably the real one.
         let has_grown = (has_our_id || has_our_token)
             && (roster.has_only_founders || roster.members.len() == 1)
             && roster.has_started(self.member)
-            && !lists(peer.member);
+            && !roster.lists(peer.member);
         match roster.lineage.kept_of(peer) {
             _ if is_awaited && peer.fresh && !has_our_id => Cluster::OtherAtOurAddress,
             Some(end) => Cluster::Recovered(end),

@@ -231,7 +231,7 @@ impl Transport {
     /// Whether the roster has this id. The id in a hello is not authenticated, so metrics and clocks are kept
     /// only for the ids of members. This limits the number of metrics and clocks.
     fn is_member(&self, id: MemberId) -> bool {
-        (self.0.settings.roster)().members.iter().any(|member| member.id == id)
+        (self.0.settings.roster)().lists(id)
     }
 
     fn identity(&self) -> PeerIdentity {

@@ -102,7 +102,7 @@ impl LogCopy {
         let peer = Connections::new(host.id, process, &recovered, host.moves, silence, now);
         for other in self.informed.iter().copied() {
             // A member that has lost its state knows nothing about the other members until it has received a
-            // snapshot, so it cannot reject the copy. It cannot lead during that time either.
+            // snapshot, so it cannot reject the copy. It cannot lead during that time, and checks its peers again afterwards.
             if scene.members[other].process.is_none() || scene.members[other].state_lost {
                 continue;
             }

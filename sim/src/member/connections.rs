@@ -25,6 +25,8 @@ pub struct Connections {
     /// Processes to which this one has connected, and processes that have connected to it.
     pub(super) open: BTreeMap<MemberId, PeerIdentity>,
     pub(super) accepted: BTreeMap<MemberId, PeerIdentity>,
+    /// The answer of `Roster::doubts` for the newest accepted connection of each peer.
+    pub(super) doubted: BTreeMap<MemberId, bool>,
     /// The queues for each peer, and the number of [`parts`] in them.
     queues: BTreeMap<MemberId, (Queues, usize)>,
 }
@@ -57,6 +59,7 @@ impl Connections {
             announced: Announced::in_log(log),
             open: BTreeMap::new(),
             accepted: BTreeMap::new(),
+            doubted: BTreeMap::new(),
             queues: BTreeMap::new(),
         }
     }

@@ -31,6 +31,7 @@ const DIALS_PER_TIMEOUT: u64 = 5;
 impl Hosts<'_> {
     pub fn on_dial(&mut self, member: usize) {
         for to in 0..self.world.members.len() {
+            self.check_again(member, to);
             if !self.world.members.is_connected(member, to) {
                 let peer = self.world.members[to].id;
                 self.world.members.process_mut(member).connections.take_queued(peer, usize::MAX);
@@ -83,8 +84,10 @@ impl Hosts<'_> {
             connections.admission.closed(&earlier, hello.channel);
         }
         connections.admission.opened(&hello.from, hello.channel, now);
+        connections.doubted.remove(&hello.from.member);
         connections.addresses.connected(hello.from.member, &hello.peer_urls);
         self.greet(member, from, Greeting::Reply, &encoded(PROTOCOL, &HelloReply::Accepted(own)));
+        self.check_again(member, from);
         if !self.world.members.is_connected(member, from) {
             self.dial(member, from);
         }
@@ -137,6 +140,32 @@ impl Hosts<'_> {
             }
             HelloReply::Accepted(_) | HelloReply::Rejected(_) => {}
         }
+    }
+
+    /// Ends the connections with a doubted peer, and returns whether they have ended for this reason. A real member does
+    /// so at each frame, and pings are frames, too.
+    pub fn check_again(&mut self, member: usize, from: usize) -> bool {
+        let [own, peer] = [member, from].map(|member| self.world.members[member].id);
+        let connections = &self.world.members.process(member).connections;
+        if let Some(is_doubted) = connections.doubted.get(&peer) {
+            return *is_doubted;
+        }
+        let hello = connections.accepted.get(&peer);
+        let Some(is_doubted) = hello.and_then(|hello| roster(self.world, member).doubts(own, hello)) else {
+            return false;
+        };
+        self.world.members.process_mut(member).connections.doubted.insert(peer, is_doubted);
+        if is_doubted {
+            self.world.log(|| {
+                about!([member, from], "{member} ends its connections with {from}, to check it again")
+            });
+            for (end, other) in [(member, peer), (from, own)] {
+                if let Some(process) = self.world.members[end].process.as_mut() {
+                    process.connections.closed(other);
+                }
+            }
+        }
+        is_doubted
     }
 
     /// Records that a message from another member has arrived.

@@ -33,6 +33,9 @@ impl Hosts<'_> {
         if self.world.members[to].wiped && !self.world.members.is_connected(from, to) {
             return self.world.fault_counters.reached(Situation::LateMessageAtWipedMember);
         }
+        if self.check_again(to, from) {
+            return;
+        }
         self.on_message_from(to, from);
         // A leader may send an empty append at any time. It must not commit the entries that follow it.
         if let Message::Raft(RaftMessage::Append { previous, commit, round, ref entries }) = envelope.message

@@ -46,6 +46,8 @@ pub struct Roster {
     pub is_imported: bool,
     /// See [`View::is_superseded`].
     pub is_superseded: bool,
+    /// The state is lost or has diverged, so the members may lack their announcements.
+    pub awaits_state: bool,
 }
 
 /// The members of a cluster, as reported to a process that asks.
@@ -112,6 +114,7 @@ impl Roster {
             is_imported: view.import_check().is_some()
                 || view.lineage().is_from_files && view.lineage().id.is_none(),
             is_superseded: view.is_superseded(),
+            awaits_state: view.check_not_diverged().is_err(),
         }
     }
 
@@ -127,6 +130,23 @@ impl Roster {
     #[must_use]
     pub fn excludes(&self, peer: &PeerIdentity) -> bool {
         self.removed.contains(&peer.member) || peer.lineage.is_some() && self.has_other_lineage(peer)
+    }
+
+    /// Whether a connection must end, because the process may have lost data. Only a new hello can tell.
+    ///
+    /// A member that awaits its state or has just joined accepts such a process, because it lacks the evidence.
+    /// So the result is `None` until a valid state lists the member `own`. Each connection asks until it gets an answer.
+    #[must_use]
+    pub fn doubts(&self, own: MemberId, peer: &PeerIdentity) -> Option<bool> {
+        let may_be_wiped = peer.fresh && self.has_started(peer.member);
+        let is_informed = !self.awaits_state && self.lists(own);
+        is_informed.then(|| may_be_wiped || self.lacks_confirmed(peer.member, peer.log_end))
+    }
+
+    /// Whether this is the id of a voter or a learner.
+    #[must_use]
+    pub fn lists(&self, member: MemberId) -> bool {
+        self.members.iter().any(|known| known.id == member)
     }
 
     pub(super) fn has_other_lineage(&self, peer: &PeerIdentity) -> bool {
@@ -176,7 +196,7 @@ impl Roster {
     /// that have this configuration, so the new voters must be able to ask them.
     #[must_use]
     pub fn as_logged(&self, newest: &Configuration) -> Self {
-        if newest.peer_urls.keys().all(|id| self.members.iter().any(|known| known.id == *id)) {
+        if newest.peer_urls.keys().all(|id| self.lists(*id)) {
             return self.clone();
         }
         let member = |(id, peer_urls): (&MemberId, &Vec<String>)| Member {

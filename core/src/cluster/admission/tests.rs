@@ -63,7 +63,7 @@ fn decision_table_follows_the_rules() {
                     let verdict = facts.verdict();
                     let is_member = cluster == C::Ours && !is_removed && !has_own_id;
                     let has_lost_its_data = is_fresh && (has_started || earlier == E::After);
-                    let continues = earlier == E::Same && !lacks_confirmed;
+                    let continues = earlier == E::Same && !lacks_confirmed && !has_lost_its_data;
                     let succeeds =
                         matches!(earlier, E::None | E::Before) && !has_lost_its_data && !lacks_confirmed;
                     assert_eq!(verdict == V::Accepted, is_member && (continues || succeeds), "{facts:?}");
@@ -77,11 +77,7 @@ fn decision_table_follows_the_rules() {
                     assert_eq!(verdict == V::Removed, cluster == C::Ours && is_removed, "{facts:?}");
                     let is_left_behind = cluster == C::Recovered(entry(1));
                     assert_eq!(verdict == V::LeftBehind(entry(1)), is_left_behind, "{facts:?}");
-                    assert_eq!(
-                        verdict == V::Wiped,
-                        is_member && has_lost_its_data && !continues,
-                        "{facts:?}"
-                    );
+                    assert_eq!(verdict == V::Wiped, is_member && has_lost_its_data, "{facts:?}");
                 }
             }
         }

@@ -126,9 +126,14 @@ impl<'a> Link<'a> {
         let settings = &self.transport.0.settings;
         let member = self.peer.member;
         let mut received_bytes: Option<Counter> = None;
+        let mut is_doubted = None;
         loop {
             let received = reader.read::<Frame>(&mut input).await?;
             received.body.check(member).map_err(End::Foreign)?;
+            is_doubted = is_doubted.or_else(|| (settings.roster)().doubts(settings.member, self.peer));
+            if is_doubted == Some(true) {
+                return Err(End::Closed);
+            }
             self.transport.admission().heard(self.peer, Clock.now().monotonic);
             match received.body {
                 Frame::Message(envelope) => {

@@ -6,7 +6,7 @@ use crate::{net::tls::self_signed, url::Url};
 use quorate_config::tls::{Allowed, TlsSettings};
 use quorate_core::{
     cluster::admission::Announced,
-    command::COMMAND_BYTES,
+    command::{COMMAND_BYTES, Member},
     consensus::{ForwardMessage, Message, Proposal, RaftMessage},
     storage::codec,
     types::{LogId, LogIndex, Now, RequestId, Term, WallMs},
@@ -24,6 +24,7 @@ const SILENCE: Duration = Duration::from_secs(30);
 
 struct TestPeer {
     transport: Transport,
+    roster: Arc<Mutex<Roster>>,
     events: mpsc::UnboundedReceiver<PeerEvent>,
     address: std::net::SocketAddr,
     listener: Option<TcpListener>,
@@ -50,10 +51,11 @@ async fn peer_with_silence(member: u64, fresh: bool, started: &[u64], silence: D
 }
 
 async fn peer_with_roster(member: u64, fresh: bool, silence: Duration, roster: Roster) -> TestPeer {
+    let known = Arc::new(Mutex::new(roster.clone()));
     let (sender, events) = mpsc::unbounded_channel();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let newest = roster.clone();
+    let (current, newest) = (Arc::clone(&known), roster);
     let settings = PeerSettings {
         cluster: ClusterId(1),
         member: MemberId(member),
@@ -68,7 +70,7 @@ async fn peer_with_roster(member: u64, fresh: bool, silence: Duration, roster: R
             Box::pin(async move { drop(sender.send(event)) })
         }),
         peer_urls: vec![format!("http://{address}")],
-        roster: Arc::new(move || roster.clone()),
+        roster: Arc::new(move || current.lock().unwrap().clone()),
         newest_roster: Arc::new(move || {
             let answer = if newest.members.is_empty() { Err("no leader".into()) } else { Ok(newest.clone()) };
             Box::pin(async move { answer })
@@ -85,7 +87,7 @@ async fn peer_with_roster(member: u64, fresh: bool, silence: Duration, roster: R
     };
     let transport = Transport::new(settings);
     transport.open();
-    TestPeer { transport, events, address, listener: Some(listener) }
+    TestPeer { transport, roster: known, events, address, listener: Some(listener) }
 }
 
 impl TestPeer {
@@ -272,6 +274,52 @@ async fn a_member_that_lost_its_data_is_rejected_when_it_accepts() {
             other => panic!("the member without data received {other:?}"),
         }
     }
+}
+
+/// Member 2 accepts member 1 while it has no state. Then its state arrives. Returns the rejection of member 1.
+async fn rejection_after_the_state_arrives(is_fresh: bool, announced: Announced) -> PeerEvent {
+    let mut suspect = peer(1, is_fresh, &[]).await;
+    let own = Member {
+        id: MemberId(2),
+        name: String::new(),
+        peer_urls: Vec::new(),
+        client_urls: Vec::new(),
+        is_learner: false,
+    };
+    let members = Roster { members: vec![own], ..Roster::default() };
+    let mut restored =
+        peer_with_roster(2, false, SILENCE, Roster { awaits_state: true, ..members.clone() }).await;
+    restored.serve();
+    suspect.transport.configure(&configuration(&[&suspect, &restored]));
+    exchange(&suspect, &mut restored).await;
+
+    *restored.roster.lock().unwrap() = Roster { announced, ..members };
+    suspect.transport.send(heartbeat(1, 2, u64::MAX));
+    let rejection = loop {
+        let event = tokio::time::timeout(SILENCE, suspect.events.recv()).await.expect("the connection stays");
+        if let Some(event @ (PeerEvent::Banned(_) | PeerEvent::Dismissed(_))) = event {
+            break event;
+        }
+    };
+    while let Ok(event) = restored.events.try_recv() {
+        assert_ne!(event, PeerEvent::Received(heartbeat(1, 2, u64::MAX)));
+    }
+    rejection
+}
+
+#[tokio::test]
+async fn a_member_that_gets_its_state_rejects_a_wiped_peer_that_is_connected() {
+    let announced = Announced { started: [MemberId(1)].into(), ..Announced::default() };
+    let rejection = rejection_after_the_state_arrives(true, announced).await;
+    assert!(matches!(rejection, PeerEvent::Banned(_)), "{rejection:?}");
+}
+
+#[tokio::test]
+async fn a_member_that_gets_its_state_rejects_an_old_copy_that_is_connected() {
+    let last = LogId { term: Term(2), index: LogIndex(9) };
+    let announced = Announced { confirmed: [(MemberId(1), last)].into(), ..Announced::default() };
+    let rejection = rejection_after_the_state_arrives(false, announced).await;
+    assert_eq!(rejection, PeerEvent::Dismissed(Dismissal::OldCopy(last)));
 }
 
 #[tokio::test]
