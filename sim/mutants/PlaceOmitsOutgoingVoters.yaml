@@ -1,7 +1,7 @@
 harm: The list of members for a new voter lacks the outgoing voters, although only they may know of it.
 changes:
   - file: core/src/cluster/admission/roster.rs
-    old: newest.peer_urls.keys().all(|id| self.members.iter().any(|known| known.id == *id))
+    old: newest.peer_urls.keys().all(|id| self.lists(*id))
     new: >-
       if newest.is_joint() { return self.as_logged(&newest.without_outgoing()); }
-      newest.peer_urls.keys().all(|id| self.members.iter().any(|known| known.id == *id))
+      newest.peer_urls.keys().all(|id| self.lists(*id))
