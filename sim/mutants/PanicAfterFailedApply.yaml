@@ -1,4 +1,5 @@
 harm: A member that cannot apply an entry panics, and does not report the reason.
+test: failed_reads::a_failed_read_in_a_large_txn_is_reported
 changes:
   - file: core/src/member/state_half.rs
     old: self.machine.has_failed()

@@ -4,6 +4,7 @@
 mod background;
 mod disk_space;
 mod elections;
+mod failed_reads;
 mod parts;
 mod ranges;
 mod replacements;

@@ -104,6 +104,10 @@ pub fn apply(machine: &mut Machine<MemoryStore>, command: &Command) -> Result<Re
 
 /// Both halves of the only member of a new cluster.
 pub fn sole_voter() -> (LogHalf, StateHalf<MemoryStore>) {
+    sole_voter_with(machine())
+}
+
+pub fn sole_voter_with(machine: Machine<MemoryStore>) -> (LogHalf, StateHalf<MemoryStore>) {
     let (entries, voters) = bootstrap_entries(&[(MEMBER, Vec::new())]);
     let sizes = WalSettings { segment_bytes: 8 << 10, spare_segments: 1 };
     let wal = Planner::bootstrap(IDENTITY, entries, sizes, [0; 32]);
@@ -120,5 +124,5 @@ pub fn sole_voter() -> (LogHalf, StateHalf<MemoryStore>) {
         seed: [0; 32],
         limits: Limits::default(),
     };
-    member::open(settings, MemberSettings::default(), wal, voters, machine(), Now::default())
+    member::open(settings, MemberSettings::default(), wal, voters, machine, Now::default())
 }

@@ -335,9 +335,15 @@ impl Remains {
         let address = peer_urls(world.members[member].id, world.members[member].moves);
         let logged = newest_urls(&found.log, found.state.configuration());
         let mut gives_address = logged.is_some_and(|logged| *logged != address);
+        let lost = found.survivor.cluster;
         loop {
             let Found { log, state, .. } = &mut found;
             match continue_alone(log, state, gives_address.then(|| address.clone()), BUMP, rng.lineage()) {
+                Ok(true) if log.identity.cluster == lost => {
+                    let text = about!([member], "{member} continues alone with the id of the lost cluster");
+                    world.verdict.report(Checker::Membership, text);
+                    return None;
+                }
                 Ok(true) => {}
                 Ok(false) => return Some(found),
                 Err(AloneError::NoPeerUrls) if !gives_address => {
