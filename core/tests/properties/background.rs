@@ -1,6 +1,6 @@
 //! Eviction, compaction and cleaning keep their limits, and lose no row that a client can still read.
 
-use crate::parts::{all_keys, effects, machine_with, put};
+use crate::parts::{all_keys, effects, machine_on, machine_with, put};
 use proptest::{collection::vec, prelude::*};
 use quorate_core::command::{Command, Compact, Op, Range};
 use quorate_core::kv::mvcc::{Cleaning, CleaningLimits, Meter, Part, at_once};
@@ -36,6 +36,15 @@ proptest! {
         host.put(&late);
         host.compact();
         prop_assert_eq!(host.machine.view().complete(begun), Ok(expected));
+    }
+
+    /// Otherwise, the index would list versions whose rows are gone, until the background work has caught up.
+    #[test]
+    fn a_start_repeats_the_last_compaction(limits in limits(), keys in keys()) {
+        let mut host = Host::new(MachineLimits { checkpoint_bytes: 1 << 20, ..limits });
+        host.put(&keys);
+        host.compact();
+        prop_assert_eq!(machine_on(&host.store, limits).compaction_finished(), host.machine.revision());
     }
 
     #[test]

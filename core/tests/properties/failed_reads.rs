@@ -1,11 +1,10 @@
 //! A member that cannot read its state while it applies an entry stops with the reason.
 
-use crate::parts::{MEMBER, entry, key, put, sole_voter_with};
+use crate::parts::{effects, entry, key, machine_on, put, sole_voter_with};
 use quorate_core::command::{Command, Op, Put, Txn};
-use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings};
+use quorate_core::machine::{Machine, MachineEffect, MachineLimits};
 use quorate_core::member::{StateEffect, StateInput, ToStateHalf};
-use quorate_core::types::{Incarnation, LogIndex, Now};
-use quorate_core::wal::bootstrap_entries;
+use quorate_core::types::{LogIndex, Now};
 use quorate_testkit::MemoryStore;
 
 const UNPERSISTED_BYTES: usize = 1_000;
@@ -31,19 +30,13 @@ fn a_failed_read_in_a_large_txn_is_reported() {
 }
 
 fn open(store: &MemoryStore) -> Machine<MemoryStore> {
-    let limits = MachineLimits { unpersisted_bytes: UNPERSISTED_BYTES, ..MachineLimits::default() };
-    Machine::open(MachineSettings { member: MEMBER, incarnation: Incarnation(1), limits }, store.clone())
-        .unwrap()
+    machine_on(store, MachineLimits { unpersisted_bytes: UNPERSISTED_BYTES, ..MachineLimits::default() })
 }
 
 fn store_with_a_key() -> MemoryStore {
     let mut store = MemoryStore::default();
     let mut machine = open(&store);
-    machine.bootstrap(bootstrap_entries(&[(MEMBER, Vec::new())]).1);
-    let mut effects = Vec::new();
-    machine.step(MachineInput::Apply([entry(LogIndex(1), &put(0, "value"))].into()), &mut effects);
-    machine.flush(&mut effects);
-    for effect in effects {
+    for effect in effects(&mut machine, &put(0, "value")) {
         if let MachineEffect::Persist { batch, .. } = effect {
             store.write(&batch);
         }

@@ -76,8 +76,12 @@ pub fn machine() -> Machine<MemoryStore> {
 }
 
 pub fn machine_with(limits: MachineLimits) -> Machine<MemoryStore> {
+    machine_on(&MemoryStore::default(), limits)
+}
+
+pub fn machine_on(store: &MemoryStore, limits: MachineLimits) -> Machine<MemoryStore> {
     let settings = MachineSettings { member: MEMBER, incarnation: Incarnation(1), limits };
-    let mut machine = Machine::open(settings, MemoryStore::default()).unwrap();
+    let mut machine = Machine::open(settings, store.clone()).unwrap();
     let (_, voters) = bootstrap_entries(&[(MEMBER, Vec::new())]);
     machine.bootstrap(voters);
     machine
