@@ -4,3 +4,7 @@ changes:
     after: 'Self { is_fresh: true, has_started: true, .. } =>'
     old: Verdict::Wiped
     new: Verdict::Accepted
+  - file: core/src/cluster/admission/roster.rs
+    after: let may_be_wiped =
+    old: peer.fresh && self.has_started(peer.member)
+    new: 'false'

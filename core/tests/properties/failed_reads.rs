@@ -7,16 +7,17 @@ use quorate_core::member::{StateEffect, StateInput, ToStateHalf};
 use quorate_core::types::{LogIndex, Now};
 use quorate_testkit::MemoryStore;
 
-const UNPERSISTED_BYTES: usize = 1_000;
+/// Less than any row.
+const UNPERSISTED_BYTES: usize = 1;
 
 /// The first put of the txn congests the machine, so the next entry stays in the queue.
 #[test]
 fn a_failed_read_in_a_large_txn_is_reported() {
     let store = store_with_a_key();
     let (_, mut state) = sole_voter_with(open(&store));
-    let large = Put { key: key(1), value: vec![0; 2 * UNPERSISTED_BYTES].into(), ..Put::default() };
-    let reading = Put { key: key(0), ignore_value: true, ..Put::default() };
-    let txn = Command::Txn(Txn { success: vec![Op::Put(large), Op::Put(reading)], ..Txn::default() });
+    let first = Put { key: key(1), ..Put::default() };
+    let reading = Put { key: key(0), prev_kv: true, ..Put::default() };
+    let txn = Command::Txn(Txn { success: vec![Op::Put(first), Op::Put(reading)], ..Txn::default() });
     store.fail_all_reads();
 
     let mut effects = Vec::new();
