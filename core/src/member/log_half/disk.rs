@@ -11,6 +11,12 @@ use crate::types::Now;
 use alloc::vec::Vec;
 
 impl LogHalf {
+    /// Whether the member has dropped an append for lack of room, and may drop the next one.
+    #[must_use]
+    pub const fn stays_behind(&self) -> bool {
+        self.disk.stays_behind
+    }
+
     pub(super) fn on_disk(&mut self, now: Now, space: DiskSpace, out: &mut Vec<LogEffect>) {
         let was_exhausted = self.disk.is_exhausted();
         self.disk.measure(now.monotonic, space);

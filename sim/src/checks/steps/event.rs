@@ -11,9 +11,6 @@ use quorate_testkit::MemoryStore;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// A follower with a nearly full disk may drop a larger append.
-const ADMITTED_BYTES: usize = 64 << 10;
-
 pub(super) struct LogStep<'a> {
     pub now: Monotonic,
     /// `None` for a flush.
@@ -58,9 +55,10 @@ impl LogStep<'_> {
         let ignores_peers = self.was_called_clone && self.log.may_be_clone(self.now);
         let envelope = self.received().filter(|_| !ignores_peers)?;
         let is_accepted = match &envelope.message {
-            Message::Raft(RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. }) => {
-                envelope.bytes() <= ADMITTED_BYTES
+            Message::Raft(RaftMessage::Append { entries, .. }) => {
+                entries.is_empty() || !self.log.stays_behind()
             }
+            Message::Raft(RaftMessage::Heartbeat { .. }) => true,
             _ if self.removed.contains(&envelope.from) => false,
             Message::Raft(RaftMessage::PreVote { end } | RaftMessage::RequestVote { end, .. })
                 if *end > self.before.last =>

@@ -5,7 +5,7 @@ use super::event::LogStep;
 use crate::checks::ensure::ensure;
 use crate::recording::words;
 use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
-use quorate_core::member::{LogEffect, LogInput, MemberEvent, WalDone, WalWork};
+use quorate_core::member::{LogEffect, LogInput, WalDone, WalWork};
 use quorate_core::types::{MemberId, Monotonic, WriteNumber};
 use std::collections::BTreeMap;
 
@@ -31,8 +31,6 @@ pub(super) struct Responses {
     before_term: Option<WriteNumber>,
     /// The last write without the current term and vote.
     before_vote: WriteNumber,
-    /// The member lacks disk space or memory, so it may drop entries unread.
-    is_short: bool,
 }
 
 impl Responses {
@@ -41,14 +39,7 @@ impl Responses {
             // These two are decided only at the next flush.
             self.due.retain(|(_, kind), _| !matches!(kind, Response::Appended | Response::LeaseRejected));
         }
-        let may_be_dropped = |got: &Envelope| {
-            self.is_short
-                && matches!(&got.message, Message::Raft(RaftMessage::Append { entries, .. }) if !entries.is_empty())
-        };
-        let due = step
-            .accepted()
-            .filter(|got| !may_be_dropped(got))
-            .and_then(|got| Some((got.from, Response::due_for(got, step)?)));
+        let due = step.accepted().and_then(|got| Some((got.from, Response::due_for(got, step)?)));
         if let Some(due) = due {
             self.due.entry(due).or_insert(step.now);
         }
@@ -58,7 +49,6 @@ impl Responses {
         for effect in step.effects {
             match effect {
                 LogEffect::Wal(WalWork::Write { number, .. }) => self.written = *number,
-                LogEffect::Event(MemberEvent::DiskShortage(shortage)) => self.is_short = shortage.is_some(),
                 LogEffect::Send(sent) => {
                     let response = Response::of(&sent.message);
                     self.due.retain(|(to, kind), _| *to != sent.to || response != Some(*kind))
