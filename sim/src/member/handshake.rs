@@ -142,8 +142,8 @@ impl Hosts<'_> {
         }
     }
 
-    /// Ends the connections with a doubted peer, and returns whether they have ended for this reason. A real member does
-    /// so at each frame, and pings are frames, too.
+    /// Ends the connections with a doubted peer, and returns whether they have ended for this reason. A real member asks
+    /// at each frame until it has an answer, and pings are frames, too.
     pub fn check_again(&mut self, member: usize, from: usize) -> bool {
         let [own, peer] = [member, from].map(|member| self.world.members[member].id);
         let connections = &self.world.members.process(member).connections;

@@ -7,22 +7,33 @@ use quorate_core::member::LogInput;
 use quorate_core::types::Monotonic;
 use quorate_wire::hello::{Hello, PeerRejection};
 
-/// The machine at each end of a connection, with the identity that its process has sent.
 #[derive(Default)]
-pub(super) struct Links(Vec<[(usize, PeerIdentity); 2]>);
+pub(super) struct Links(Vec<Link>);
+
+struct Link {
+    /// The machine at each end, with the identity that its process has sent.
+    ends: [(usize, PeerIdentity); 2],
+    /// The answer of `Roster::doubts` at each end.
+    doubts: [Option<bool>; 2],
+}
 
 impl Links {
     fn peers_of(&self, at: usize) -> impl Iterator<Item = &(usize, PeerIdentity)> {
-        self.0.iter().filter_map(move |ends| Some(&ends[1 - ends.iter().position(|(end, _)| *end == at)?]))
+        self.0.iter().filter_map(move |Link { ends, .. }| {
+            Some(&ends[1 - ends.iter().position(|(end, _)| *end == at)?])
+        })
     }
 
-    /// Ends the connections of processes that have ended, or that exclude each other.
+    /// Ends the connections of processes that have ended, or that exclude or doubt each other.
     pub fn close(&mut self, machines: &mut [Machine]) {
-        self.0.retain(|[one, other]| {
+        self.0.retain_mut(|Link { ends: [one, other], doubts }| {
             let sides = [(one.0, &other.1), (other.0, &one.1)];
-            let stays = sides
-                .iter()
-                .all(|(at, peer)| machines[*at].process().is_some_and(|own| !own.roster().excludes(peer)));
+            let stays = sides.iter().zip(doubts).all(|((at, peer), is_doubted)| {
+                let Some(own) = machines[*at].process() else { return false };
+                let roster = own.roster();
+                *is_doubted = is_doubted.or_else(|| roster.doubts(own.identity().member, peer));
+                *is_doubted != Some(true) && !roster.excludes(peer)
+            });
             for (at, peer) in sides.into_iter().filter(|_| !stays) {
                 if let Some(own) = machines[at].process()
                     && own.admission.closed(peer, Channel::Control)
@@ -59,7 +70,7 @@ impl Links {
                     now,
                 )
             {
-                self.0.push([(at, from.clone()), (other, peer)]);
+                self.0.push(Link { ends: [(at, from.clone()), (other, peer)], doubts: [None; 2] });
             }
         }
     }
