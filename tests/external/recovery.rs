@@ -48,7 +48,7 @@ async fn shell(line: &str, code: i32) -> Result<String> {
 /// The command line of `quorate recover` for the data directories of these members.
 fn recover_from(members: &[Member]) -> String {
     let folders: Vec<_> = members.iter().map(|member| member.data_dir.display().to_string()).collect();
-    let keys = members[0].option("--encryption-key-file").map(|file| format!("--encryption-key-file {file}"));
+    let keys = members[0].key_flag();
     format!("quorate recover {} {}", folders.join(" "), keys.unwrap_or_default())
 }
 

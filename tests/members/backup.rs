@@ -101,7 +101,7 @@ async fn a_member_from_another_snapshot_serves_nobody_and_keeps_its_data() -> Re
 /// Starts a new member from the data directory of a stopped one. Also returns the output of the export.
 async fn export(cluster: &Cluster, stopped: usize) -> Result<(String, Member)> {
     let (snapshot, from) = (cluster.path("exported"), &cluster.members[stopped]);
-    let keys = from.option("--encryption-key-file").map(|file| format!("--encryption-key-file={file}"));
+    let keys = from.key_flag();
     let mut command = Command::new(programs::quorate()?);
     command.args(["snapshot", "save", &snapshot, "--data-dir"]).arg(&from.data_dir).args(keys);
     let output = Process::spawn(&mut command)?.wait_success().await?;
@@ -167,7 +167,7 @@ async fn recover_counts_members_that_reject_it_as_running() -> Result<()> {
     users::enable(&cluster).await?;
     let member = &mut cluster.members[0];
     member.stop().await?;
-    let keys = member.option("--encryption-key-file").map(|file| format!("--encryption-key-file={file}"));
+    let keys = member.key_flag();
     let mut recover = Command::new(programs::quorate()?);
     recover.args(["recover", "--yes"]).arg(&member.data_dir).args(keys);
     Process::spawn(&mut recover)?.wait_failure(&["port is open", "--accept majority-alive"]).await.map(drop)

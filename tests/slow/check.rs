@@ -7,7 +7,7 @@ const WRITES: usize = 3_000;
 
 /// Whether the check finds no damage, and the number of lines that it prints.
 fn check(member: &Member) -> Result<(bool, usize)> {
-    let keys = member.option("--encryption-key-file").map(|file| format!("--encryption-key-file={file}"));
+    let keys = member.key_flag();
     let output = Command::new(&member.binary).arg("check").arg(&member.data_dir).args(keys).output()?;
     ensure!(matches!(output.status.code(), Some(0 | 1)), "the check did not finish: {output:?}");
     Ok((output.status.success(), String::from_utf8_lossy(&output.stdout).lines().count()))

@@ -119,6 +119,11 @@ impl Member {
         self.arguments.windows(2).find(|pair| pair[0] == option).map(|pair| pair[1].as_str())
     }
 
+    /// The argument with which a command reads the files of this member, if they are encrypted.
+    pub fn key_flag(&self) -> Option<String> {
+        self.option("--encryption-key-file").map(|file| format!("--encryption-key-file={file}"))
+    }
+
     /// Sets the value of a command-line option for the next start.
     pub fn set(&mut self, option: &str, value: &str) {
         self.unset(option);
@@ -162,7 +167,7 @@ impl Member {
     /// # Errors
     /// Everything that the command prints, if it finds damage.
     pub fn check_data(&self) -> Result<()> {
-        let keys = self.option("--encryption-key-file").map(|file| format!("--encryption-key-file={file}"));
+        let keys = self.key_flag();
         programs::output(Command::new(&self.binary).env_clear().arg("check").arg(&self.data_dir).args(keys))?;
         Ok(())
     }

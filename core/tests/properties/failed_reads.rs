@@ -12,7 +12,7 @@ const UNPERSISTED_BYTES: usize = 1;
 
 /// The first put of the txn congests the machine, so the next entry stays in the queue.
 #[test]
-fn a_failed_read_in_a_large_txn_is_reported() {
+fn a_failed_read_in_the_middle_of_a_txn_is_reported() {
     let store = store_with_a_key();
     let (_, mut state) = sole_voter_with(open(&store));
     let first = Put { key: key(1), ..Put::default() };

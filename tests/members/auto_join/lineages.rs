@@ -167,7 +167,7 @@ async fn a_forced_cluster_takes_no_member_with_later_writes_and_is_forced_only_o
         member.start_failing(&["was left behind", "snapshot save"]).await?;
         let data = member.data_dir.display().to_string();
         let file = format!("{data}.db");
-        let keys = member.option("--encryption-key-file").map(|file| format!("--encryption-key-file={file}"));
+        let keys = member.key_flag();
         let save = ["snapshot", "save", &file, "--data-dir", &data];
         programs::run_quorate(&Vec::from_iter(save.into_iter().chain(keys.as_deref())))?;
         fs::remove_dir_all(&data)?;
@@ -184,9 +184,10 @@ async fn dead_learners_do_not_block_a_replacement() -> Result<()> {
     cluster.members.iter_mut().for_each(|member| member.set("--max-learners", "5"));
     cluster.start_all().await?;
     for _ in 0..5 {
-        let urls = format!("--peer-urls=http://{}", free_address()?);
-        let add = ["member", "add", "dead", "--learner", &urls, "--endpoints", &cluster.endpoints()];
-        eventually("a learner is added", async || Ok(programs::run_quorate(&add).is_ok())).await?;
+        let peer_ur_ls = vec![format!("http://{}", free_address()?)];
+        let request = MemberAddRequest { peer_ur_ls, is_learner: true };
+        let add = async |leader: &Client| leader.members().member_add(request.clone()).await;
+        cluster.change_members("Peer URLs already exists", add).await?;
     }
     cluster.kill_all()?;
     cluster.members.iter_mut().for_each(|member| member.unset("--max-learners"));
