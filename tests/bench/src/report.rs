@@ -334,19 +334,23 @@ impl Report {
         )];
         for Contestant { name, binary, .. } in contestants {
             let printed = programs::output(Command::new(binary).arg("--version"))?;
+            let field = |label: &str| printed.split_once(label)?.1.lines().next();
+            // The checkout may be at another commit than the program.
+            let commit = field("Git SHA: ").unwrap_or("unknown");
             // Quorate prints its own version after that of the etcd that it replaces.
-            let labels = ["Quorate Version: ", "etcd Version: "];
-            let version = labels.iter().find_map(|label| printed.split_once(label)?.1.lines().next());
-            setting.push(format!("Version of {name}: {}.", version.unwrap_or("unknown")));
+            setting.push(match field("Quorate Version: ") {
+                Some(version) => format!("Version of {name}: {version}, commit {commit}."),
+                None => format!("Version of {name}: {}.", field("etcd Version: ").unwrap_or("unknown")),
+            });
         }
-        let mut describe = Command::new("git");
-        describe.args(["describe", "--always", "--dirty=, with changes", "--abbrev=8"]);
-        if let Ok(commit) = programs::output(describe.current_dir(programs::workspace())) {
-            setting.push(format!("Commit: {}.", commit.trim()));
-        }
-        let ours = contestants.last().and_then(|ours| ours.binary.parent()?.file_name()?.to_str());
-        if let Some(profile @ ("debug" | "release" | "production")) = ours {
-            setting.push(format!("Build profile of Quorate: {profile}."));
+        match contestants.last().and_then(|ours| ours.binary.parent()?.file_name()?.to_str()) {
+            Some(profile @ ("debug" | "release" | "production")) => {
+                setting.push(format!("Build profile of Quorate: {profile}."));
+            }
+            Some("shipped") => {
+                setting.push("Quorate is the static program from the archive of the release.".into())
+            }
+            _ => {}
         }
         if smoke {
             setting.push("This is a smoke run at tiny sizes: the figures mean nothing.".into());
