@@ -4,6 +4,8 @@ use harness::{namespace::Namespace, prelude::*};
 use std::{fs, process::Command};
 
 const SIZE_BYTES: u64 = 8 << 30;
+/// A member may free space right after its disk has filled, for example that of a WAL segment that did not fit.
+const FILL_ATTEMPTS: usize = 3;
 
 pub struct Disk {
     namespace: Namespace,
@@ -49,9 +51,13 @@ impl Disk {
 
     /// Takes all free space, as another program would. Returns whether less than a mebibyte is left.
     pub fn fill(&self) -> Result<bool> {
-        let free_blocks =
-            self.run(&format!(r#"fallocate -l {SIZE_BYTES} "$0/filler"; stat -f -c %a "$0""#))?;
-        Ok(free_blocks.trim().parse::<u64>()? < 256)
+        let script = format!(r#"fallocate -l {SIZE_BYTES} "$0/filler"; stat -f -c %a "$0""#);
+        for _ in 0..FILL_ATTEMPTS {
+            if self.run(&script)?.trim().parse::<u64>()? < 256 {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub fn free(&self) -> Result<()> {
