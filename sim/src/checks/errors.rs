@@ -241,6 +241,7 @@ impl Call {
             }
             // The check of users and roles judges these.
             "permission denied" => (Code::PermissionDenied, cluster.outline.authenticates),
+            "user name not found" => (Code::FailedPrecondition, cluster.outline.authenticates),
             "invalid auth token" => (Code::Unauthenticated, cluster.outline.authenticates),
             "user name is empty" | "revision of auth store is old" => {
                 (Code::InvalidArgument, cluster.outline.authenticates)
