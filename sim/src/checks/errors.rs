@@ -58,6 +58,8 @@ struct Past {
     was_diverged: Option<Nanos>,
     /// A read error was planned for its state store.
     could_fail: Option<Nanos>,
+    /// The planned read errors that the check has noticed.
+    read_errors: u64,
     stopping_since: Option<Nanos>,
 }
 
@@ -117,6 +119,10 @@ impl ErrorChecks {
         note(&mut past.had_no_leader, status.leader.is_none());
         note(&mut past.was_learner, status.is_learner);
         note(&mut past.was_diverged, process.view.check_not_diverged().is_err());
+        // A handler can meet a new read error before the member has its next turn.
+        if std::mem::replace(&mut past.read_errors, host.faults.read_errors) < host.faults.read_errors {
+            past.could_fail = Some(Nanos::MAX);
+        }
         note(&mut past.could_fail, planned > 0);
     }
 

@@ -153,7 +153,10 @@ impl Inject for ReadError {
 
     fn begin(&self, scene: &mut Scene) {
         let Self { member, reads } = *self;
-        scene.change(member, move |host| _ = host.store.fail_read(reads + 1));
+        scene.change(member, move |host| {
+            host.store.fail_read(reads + 1);
+            host.faults.read_errors += 1;
+        });
     }
 }
 

@@ -95,6 +95,8 @@ pub struct HostFaults {
     /// The longest gap between two effects of the log half.
     pub stutter: Option<Nanos>,
     pub fail_next_sync: Option<Nanos>,
+    /// The number of read errors that have been planned for the state store.
+    pub read_errors: u64,
     /// The next apply that reads the state store fails.
     pub fail_next_apply: bool,
     /// The number of reads of the watch hub that will still fail.
