@@ -124,7 +124,7 @@ mod tests {
     use super::*;
     use crate::limits::PASSWORDS_WAITING_MAX;
     use crate::{limits::connection::Origin, observe::metrics::counters::Traffic, options::Options};
-    use futures::future::{join, join_all};
+    use futures::future::{join, join_all, join3};
     use quorate_core::command::limit::Limit;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -195,19 +195,16 @@ mod tests {
         let many = connect(&limits, [10, 0, 0, 1]);
         let one = connect(&limits, [10, 0, 0, 2]);
         let passwords = cheap();
-        let done = AtomicUsize::new(0);
-        let guesses = join_all((0..50).map(async |_| {
-            passwords.hash(b"guess".to_vec(), Some(&many)).await.expect("hashed");
-            done.fetch_add(1, Ordering::Relaxed);
-        }));
-        let login = async {
-            tokio::task::yield_now().await;
-            let before = done.load(Ordering::Relaxed);
-            passwords.hash(b"secret".to_vec(), Some(&one)).await.expect("hashed");
-            done.load(Ordering::Relaxed) - before
+        let busy = passwords.limits.claim(Pool::PasswordTurns, None).or_reject(1);
+        // The work itself counts, because the results may arrive in another order.
+        let done = Arc::new(AtomicUsize::new(0));
+        let login = |client| {
+            let done = Arc::clone(&done);
+            passwords.run_queued(Some(client), move || done.fetch_add(1, Ordering::Relaxed))
         };
-        let (_, waited) = join(guesses, login).await;
-        assert!(waited <= 2, "it waited for {waited}");
+        let guesses = join_all((0..50).map(|_| login(&many)));
+        let (_, done_before, ()) = join3(guesses, login(&one), async { drop(busy) }).await;
+        assert_eq!(done_before, Ok(1));
     }
 
     #[tokio::test]
