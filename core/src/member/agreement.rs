@@ -12,6 +12,9 @@
 //!
 //! Once a member has differed from a quorum, its digests are ignored until its state is right again, because
 //! it is about to receive a snapshot. This still holds if members of that quorum leave the cluster meanwhile.
+//!
+//! Once a quorum has had this member's digest, no digest of that subject or of an older one starts a dispute.
+//! The wrong digest of an absent member may be kept longer than the digests of that quorum.
 
 use crate::consensus::{DigestOf, reached};
 use crate::types::entry::Configuration;
@@ -68,6 +71,8 @@ pub(super) struct Agreement {
     digests: BTreeMap<MemberId, BTreeMap<DigestOf, u128>>,
     /// Members whose digest differed when a quorum had this member's. Bounded by the number of members.
     diverged: BTreeSet<MemberId>,
+    /// The newest digests of this state that a quorum had, too: one of the keys, and one of the log.
+    confirmed: [Option<(DigestOf, u128)>; 2],
     /// The newest entry at which a quorum had this member's digest.
     pub agreed: LogIndex,
     /// When to repeat digests.
@@ -89,6 +94,7 @@ impl Agreement {
             limits,
             digests: BTreeMap::new(),
             diverged: BTreeSet::new(),
+            confirmed: [None; 2],
             agreed: LogIndex::default(),
             repeat_at: now + limits.repeat,
             rested_at: LogIndex::default(),
@@ -126,11 +132,15 @@ impl Agreement {
         }
     }
 
-    /// Updates `diverged` from the newest digests.
+    /// Updates `confirmed` and `diverged` from the newest digests.
     fn update_diverged(&mut self, of: DigestOf, configuration: &Configuration) {
         let digest_of = |member: MemberId| self.digests.get(&member)?.get(&of).copied();
         let Some(own) = digest_of(self.member) else { return };
         let is_right = reached(configuration, |member| digest_of(member) == Some(own));
+        let confirmed = &mut self.confirmed[usize::from(of.is_of_log())];
+        if is_right && confirmed.is_none_or(|(newest, _)| newest <= of) {
+            *confirmed = Some((of, own));
+        }
         if let (true, DigestOf::Log(index)) = (is_right, of) {
             self.agreed = self.agreed.max(index);
         }
@@ -183,7 +193,11 @@ impl Agreement {
                 self.digests.get(&member).and_then(|digests| digests.get(&of)) == Some(&own[&of])
             })
         };
-        differing.map(|(of, _)| *of).find(|of| !is_quorum(*of))
+        let is_settled = |of: DigestOf| {
+            let confirmed = self.confirmed[usize::from(of.is_of_log())];
+            confirmed.is_some_and(|(newest, digest)| of < newest || (of == newest && own[&of] == digest))
+        };
+        differing.map(|(of, _)| *of).filter(|of| !is_settled(*of)).find(|of| !is_quorum(*of))
     }
 
     fn decide(&self, of: DigestOf, configuration: &Configuration) -> Option<DigestEvent> {
@@ -219,6 +233,7 @@ impl Agreement {
     pub fn restart(&mut self, now: Monotonic) {
         self.digests.remove(&self.member);
         self.diverged.clear();
+        self.confirmed = [None; 2];
         self.was_disputed = false;
         self.unreadable = None;
         self.repeat_at = now + self.limits.repeat;
@@ -328,11 +343,55 @@ mod tests {
         assert_eq!(hear(2, old, 6, &[1, 2]).0, Some(DigestEvent::Undecided(old)));
     }
 
+    fn keys(revision: i64) -> DigestOf {
+        DigestOf::Keys { revision: Revision(revision), compacted: Revision(-1) }
+    }
+
+    /// Member 1 after member 2 had wrong keys at revision 1, and then got a right state.
+    fn after_a_repair(agreeing: &[u64]) -> Agreement {
+        let three = configuration(&[1, 2, 3], &[]);
+        let mut agreement = Agreement::new(OWN, AgreementLimits::default(), Monotonic::default());
+        agreement.add(MemberId(2), keys(1), 6, &three);
+        for member in agreeing {
+            agreement.add(MemberId(*member), keys(1), 5, &three);
+        }
+        for member in [1, 2, 3] {
+            agreement.add(MemberId(member), DigestOf::Log(LogIndex(9)), 9, &three);
+        }
+        agreement
+    }
+
+    #[test]
+    fn a_wrong_digest_stays_refuted_when_the_digests_of_the_quorum_are_gone() {
+        let (two, three) = (configuration(&[1, 2], &[]), configuration(&[1, 2, 3], &[]));
+        let mut agreement = after_a_repair(&[1, 3]);
+        assert_eq!(agreement.disputed(&two), None, "member 3 has left");
+        for revision in (2..).take(KEPT_MAX) {
+            agreement.add(MemberId(3), keys(revision), 5, &three);
+        }
+        assert_eq!(agreement.disputed(&three), None, "newer digests have replaced that of member 3");
+        agreement.add(OWN, keys(1), 7, &three);
+        assert_eq!(agreement.disputed(&three), Some(keys(1)), "no quorum had the new digest");
+    }
+
+    #[test]
+    fn a_quorum_for_a_newer_digest_ends_a_dispute() {
+        let three = configuration(&[1, 2, 3], &[]);
+        let mut agreement = after_a_repair(&[1]);
+        assert_eq!(agreement.disputed(&three), Some(keys(1)), "the log says nothing about stored keys");
+        for member in [1, 3] {
+            agreement.add(MemberId(member), keys(2), 8, &three);
+        }
+        assert_eq!(agreement.disputed(&three), None);
+        agreement.restart(Monotonic::default());
+        agreement.add(OWN, keys(1), 5, &three);
+        assert_eq!(agreement.disputed(&three), Some(keys(1)), "no quorum has confirmed the new state");
+    }
+
     #[test]
     fn unreadable_state_is_replaced_once_another_voter_can_read() {
         let three = configuration(&[1, 2, 3], &[4]);
         let mut agreement = Agreement::new(OWN, AgreementLimits::default(), Monotonic::default());
-        let keys = |revision| DigestOf::Keys { revision: Revision(revision), compacted: Revision(-1) };
         agreement.unreadable = Some(Revision(7));
         assert_eq!(agreement.add(MemberId(4), keys(7), 1, &three), None, "nobody is given a learner's state");
         assert_eq!(agreement.add(MemberId(2), keys(6), 1, &three), None);
