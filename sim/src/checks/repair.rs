@@ -6,6 +6,7 @@ use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::counters::FaultClass;
 use crate::engine::network::MEMBERS_MAX;
 use crate::member::event::Event;
+use crate::member::host::Illness;
 use crate::member::start::read_log;
 use crate::setting::phase::Phase;
 use quorate_core::member::{LogEffect, MemberEvent};
@@ -58,8 +59,11 @@ impl Check for RepairChecks {
 impl RepairChecks {
     /// A member has applied new entries.
     fn on_published(&mut self, cluster: &ClusterView, member: usize, applied: LogIndex) {
+        // A member with a full disk writes no state, so it still needs the damaged segment.
+        let can_repair = cluster.phase != Phase::Chaos
+            && cluster.members[member].faults.illness != Some(Illness::FullDisk);
         let mut is_due = false;
-        for repair in self.damaged[member].values_mut().filter(|_| cluster.phase != Phase::Chaos) {
+        for repair in self.damaged[member].values_mut().filter(|_| can_repair) {
             if applied > repair.end && repair.stepped + STEP_PAUSE <= cluster.now {
                 *repair = Repair { end: applied, steps: repair.steps + 1, stepped: cluster.now };
                 is_due |= repair.steps == STEPS_MAX;
