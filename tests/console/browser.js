@@ -8,6 +8,9 @@ import { chromium } from 'playwright-core';
 import { LIMIT_MS, settings } from './members.js';
 
 const SCREENS = { desktop: { width: 1360, height: 800 }, phone: { width: 380, height: 760 } };
+/** A zone where it is about noon now. At midnight, the console would add a date to the times that it shows. */
+const HOURS_PAST_NOON = new Date().getUTCHours() - 12;
+const timezoneId = `Etc/GMT${HOURS_PAST_NOON < 0 ? '' : '+'}${HOURS_PAST_NOON}`;
 
 const executablePath = execFileSync('sh', [
   '-c',
@@ -18,7 +21,11 @@ const opened = [];
 
 /** Opens a page of the console, such as `keys?prefix=/app/`, in a new profile. */
 export async function open(path, { member = 0, origin = `http://${settings.members[member]}` } = {}) {
-  const context = await browser.newContext({ viewport: SCREENS.desktop, ignoreHTTPSErrors: true });
+  const context = await browser.newContext({
+    viewport: SCREENS.desktop,
+    ignoreHTTPSErrors: true,
+    timezoneId,
+  });
   context.setDefaultTimeout(LIMIT_MS);
   const [page, faults] = [await context.newPage(), []];
   page.on('pageerror', (error) => faults.push(error.stack));

@@ -108,11 +108,31 @@ export const claims = {
     const timeline = page.locator('q-timeline');
     for (const name of ['m1', 'm2', 'm3']) await sees(timeline, name);
     await inspect(page, 'timeline');
-    const start = async () => (await timeline.locator('.range').innerText()).slice(0, 8);
+    const start = async () => (await timeline.locator('.range').innerText()).split(' to ')[0];
     const fitted = await start();
     await timeline.getByRole('button', { name: 'Zoom in' }).click();
     await until(async () => (await start()) !== fitted);
     await timeline.getByRole('button', { name: /Fit/ }).click();
     await until(async () => (await start()) === fitted);
+  },
+
+  async 'times of an earlier day have their date, and do not overlap on the timeline'() {
+    const page = await open('cluster');
+    await page.clock.setSystemTime(Date.now() + 86_400_000);
+    await follow(page, 'Timeline');
+    const timeline = page.locator('q-timeline');
+    await sees(timeline.locator('.tick'), /^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d/);
+    for (let width = 400; width <= 1400; width += 50) {
+      await page.setViewportSize({ width, height: 800 });
+      const boxes = await timeline.evaluate(async ({ shadowRoot }) => {
+        // The timeline notices its size in one frame, and draws in the next.
+        for (let frame = 0; frame < 3; frame++) await new Promise(requestAnimationFrame);
+        return [...shadowRoot.querySelectorAll('.tick')].map((tick) => tick.getBoundingClientRect());
+      });
+      assert.ok(
+        boxes.slice(1).every((box, at) => boxes[at].right <= box.left),
+        `times overlap in a window of ${width} pixels`,
+      );
+    }
   },
 };

@@ -322,11 +322,16 @@ export class Timeline extends HTMLElement {
       picture.text('', label, 6, top + height / 2, left - 14);
     }
     const step = tickStep(Math.min(TICK, right / 5) * msPerPixel);
+    let labelled = -Infinity;
     for (let tick = Math.ceil(from / step); tick * step <= to; tick++) {
       const at = x(tick * step),
-        text = this.formatTime(tick * step, step);
+        text = this.formatTime(tick * step, step),
+        end = at + 4 + text.length * LETTER;
       picture.add('grid', `M${at} 4V${this.#height}`);
-      if (at + 4 + text.length * LETTER < right) picture.text('tick', text, at + 4, AXIS / 2, Infinity);
+      // A time with a date can be longer than the distance to the next tick.
+      if (at < labelled || end >= right) continue;
+      picture.text('tick', text, at + 4, AXIS / 2, Infinity);
+      labelled = end;
     }
     picture.arrows(this.#data.arrows ?? [], this.#bands, x);
     this.#drawn = thinOut(this.#items, from, to, CELL * msPerPixel);
