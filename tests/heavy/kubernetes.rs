@@ -39,7 +39,7 @@ async fn the_published_tests_of_the_storage_layer_pass() -> Result<()> {
     // The build fetches the source.
     program()?;
     let module = programs::workspace().join("tests/peers/kubernetes");
-    let copy = programs::workspace().join("target/kubernetes");
+    let copy = programs::workspace().join("target/kubernetes-apiserver");
     let list = ["list", "-m", "-f", "{{.Dir}}", "k8s.io/apiserver"];
     let published = programs::output(Command::new("go").args(list).current_dir(&module))?;
     files::copy(Path::new(published.trim()), &copy)?;

@@ -36,7 +36,7 @@ fn may_need(revision: u64, object: &Path, second_time: u64) -> bool {
 
 /// An encrypted backup with two snapshots, each followed by changes and samples.
 async fn record(cluster: &Cluster) -> Result<Backup> {
-    let key_flag = Some(format!("--encryption-key-file={}", cluster.path("master-keys")));
+    let key_flag = cluster.members[0].key_flag();
     let mut backup = Backup { key_flag, ..Backup::new(cluster.path("backup")) };
     for revisions in [2..=SECOND, SECOND + 1..=LAST] {
         backup.start(cluster, &[NO_VERIFICATION, "--once"])?;
