@@ -24,7 +24,9 @@ async fn a_txn_at_the_cost_limit_does_not_stop_other_clients() -> Result<()> {
     // Each compare visits every key. Together they are just below the limit for one command.
     let compare = vec![every_key; (keys() + 1_000_000) / keys()];
     let txn = TxnRequest { compare, ..message::all([message::op(message::put("h-txn", "v"))]) };
-    others_are_served(async |client| {
+    // The limit keeps this request short in the long form, too: a quarter of it is less than a reader's pause
+    // and one time slice of the kernel.
+    others_are_served(3, async |client| {
         assert!(client.txn(txn.clone()).await?.succeeded, "every key has a version");
         Ok(())
     })
@@ -33,7 +35,7 @@ async fn a_txn_at_the_cost_limit_does_not_stop_other_clients() -> Result<()> {
 
 #[tokio::test]
 async fn a_delete_of_many_keys_does_not_stop_other_clients() -> Result<()> {
-    others_are_served(async |client| {
+    others_are_served(sized(3, 1), async |client| {
         assert_eq!(client.delete(message::delete("h/", "h0")).await?.deleted as usize, keys());
         Ok(())
     })
@@ -41,7 +43,8 @@ async fn a_delete_of_many_keys_does_not_stop_other_clients() -> Result<()> {
 }
 
 /// Runs a request while other clients read and write, and checks the longest times between their responses.
-async fn others_are_served(request: impl AsyncFn(&Client) -> Result<()>) -> Result<()> {
+/// No gap between reads may last longer than `quarters_max` quarters of the request.
+async fn others_are_served(quarters_max: u32, request: impl AsyncFn(&Client) -> Result<()>) -> Result<()> {
     let cluster = Cluster::start(Server::tested(), 3, &[]).await?;
     let clients = || cluster.members.iter().map(|member| member.client.reconnected()).collect::<Vec<_>>();
     load::fill(&cluster, keys(), |key| message::put(&format!("h/{key:08}"), "v")).await?;
@@ -65,7 +68,7 @@ async fn others_are_served(request: impl AsyncFn(&Client) -> Result<()>) -> Resu
         "took {took:?}; gaps of reads {during:?} meanwhile and {read_gap:?} in all, of writes {write_gap:?}"
     );
     // A small store is fast enough to pass a fixed limit even if the request stops all reads.
-    assert!(during <= took * sized(3, 1) / 4, "reads had to wait for the request");
+    assert!(during <= took * quarters_max / 4, "reads had to wait for the request");
     assert_within("the next read is served", read_gap, GAP_LIMIT);
     // A write that follows the expensive request in the log waits until that request is applied.
     assert_within("the next write is acknowledged", write_gap, took + GAP_LIMIT);
