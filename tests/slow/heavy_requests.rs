@@ -11,7 +11,7 @@ const AFTERMATH: Duration = Duration::from_secs(2);
 /// Pause of each client between its requests.
 const PAUSE: Duration = Duration::from_millis(5);
 /// A member that blocks reads does so in every round. A busy machine delays a read only in some.
-const ROUNDS_MAX: usize = 8;
+const ROUNDS: usize = 3;
 
 fn keys() -> usize {
     sized(200_000, 400_000)
@@ -42,17 +42,19 @@ async fn a_delete_of_many_keys_does_not_stop_other_clients() -> Result<()> {
     .await
 }
 
-/// Repeats a request until a round shows that the reads do not wait for it.
+/// Runs a request `ROUNDS` times, and checks in the median round that the reads do not wait for it.
 async fn others_are_served(request: impl AsyncFn(&Client) -> Result<()>) -> Result<()> {
     let cluster = Cluster::start(Server::tested(), 3, &[]).await?;
-    for _ in 0..ROUNDS_MAX {
+    let mut shares = Vec::new();
+    for _ in 0..ROUNDS {
         load::fill(&cluster, keys(), |key| message::put(&format!("h/{key:08}"), "v")).await?;
-        // A small store is fast enough to pass a fixed limit even if the request stops all reads.
-        if waiting_share(&cluster, &request).await? <= 0.25 {
-            return Ok(());
-        }
+        shares.push(waiting_share(&cluster, &request).await?);
     }
-    bail!("reads had to wait for the request in each of {ROUNDS_MAX} rounds")
+    shares.sort_by(f64::total_cmp);
+    // A small store is fast enough to pass a fixed limit even if the request stops all reads.
+    let (median, limit) = (shares[ROUNDS / 2], sized(0.5, 0.25));
+    assert!(median <= limit, "reads waited for these shares of the request's time: {shares:.2?}");
+    Ok(())
 }
 
 /// Runs a request while other clients read and write, and checks the longest times between their responses.
