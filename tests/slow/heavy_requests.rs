@@ -2,7 +2,7 @@
 //! change.
 
 use compare::{CompareResult, TargetUnion};
-use harness::{prelude::*, wait::assert_within};
+use harness::{prelude::*, statistics::median, wait::assert_within};
 
 /// Maximum time between two responses to serializable reads.
 const GAP_LIMIT: Duration = Duration::from_millis(200);
@@ -50,10 +50,12 @@ async fn others_are_served(request: impl AsyncFn(&Client) -> Result<()>) -> Resu
         load::fill(&cluster, keys(), |key| message::put(&format!("h/{key:08}"), "v")).await?;
         shares.push(waiting_share(&cluster, &request).await?);
     }
-    shares.sort_by(f64::total_cmp);
     // A small store is fast enough to pass a fixed limit even if the request stops all reads.
-    let (median, limit) = (shares[ROUNDS / 2], sized(0.5, 0.25));
-    assert!(median <= limit, "reads waited for these shares of the request's time: {shares:.2?}");
+    let limit = sized(0.5, 0.25);
+    assert!(
+        median(shares.clone()) <= limit,
+        "reads waited for these shares of the request's time: {shares:.2?}"
+    );
     Ok(())
 }
 
