@@ -348,12 +348,13 @@ def verify(lines):
     operations = start = 0
     while start < len(lines):
         header = lines[start]["History"]
-        middle = start + 1 + header["records"]
-        end = middle + header["entries"]
-        if header["format"] != 1 or end > len(lines):
+        end = next((at for at in range(start + 1, len(lines)) if "History" in lines[at]), len(lines))
+        records = [line for line in lines[start + 1 : end] if "Entry" not in line]
+        entries = [line["Entry"] for line in lines[start + 1 : end] if "Entry" in line]
+        if header["format"] != 1 or len(records) < header.get("records", 0) or len(entries) < header.get("entries", 0):
             raise ValueError("the file is cut off, or has an unknown format")
-        ops, moments = gather(lines[start + 1 : middle])
-        model, calls = replay(ops, [line["Entry"] for line in lines[middle:end]])
+        ops, moments = gather(records)
+        model, calls = replay(ops, entries)
         check_real_time(moments, model, calls)
         for op in ops.values():
             if "Watch" in op.request:

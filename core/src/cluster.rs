@@ -7,5 +7,6 @@ pub mod backup;
 pub mod feature_level;
 pub mod joining;
 pub mod lineage;
+pub mod revisions;
 pub mod start;
 pub mod survivors;

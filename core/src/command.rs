@@ -194,7 +194,7 @@ mod size_limit;
 pub(crate) mod walk;
 pub use apply_error::ApplyError;
 pub use encoding::{Header, decode_command, decode_with_header, encode_command, encode_for};
-pub(crate) use encoding::{ValueForm, decode_stored, stamp, time_of};
+pub(crate) use encoding::{ValueForm, decode_stored, leases_of, stamp, time_of};
 pub use etcd_api::{
     Alarm, Compact, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Member, Op,
     OpReply, Put, PutReply, Range, RangeReply, SortOrder, SortTarget, Txn, TxnReply,
@@ -202,6 +202,7 @@ pub use etcd_api::{
 pub use flat_txn::TXN_DEPTH_MAX;
 pub use lease::{Checkpointed, LEASE_TTL_MAX_S, LeaseCheckpoint, LeaseExpire, LeaseGrant, LeaseRevoke};
 pub(crate) use prepare::raft_request_bytes;
+pub(crate) use prepare::sum_over_puts;
 pub use prepare::{COMMAND_BYTES, Prepared, growth_bytes, prepare, validate};
 pub use proposable::{Proposable, V2AuthChange, V2Change};
 pub use size_limit::SizeLimit;

@@ -72,6 +72,7 @@ mod membership;
 mod message;
 mod priority;
 pub(crate) mod proposal;
+mod purge;
 mod quorum;
 pub(crate) mod read_index;
 pub(crate) mod reconfiguration;
@@ -99,6 +100,7 @@ pub use settings::{Limits, Settings};
 use self::{
     cluster_clock::ClusterClock,
     durability::Durability,
+    election::Campaign,
     follower::Append,
     leader::Leader,
     log_check::LogCheck,
@@ -143,8 +145,8 @@ enum State {
     Follower,
     /// The pre-votes received, by member.
     PreCandidate(BTreeMap<MemberId, bool>),
-    /// The votes received, by member.
-    Candidate(BTreeMap<MemberId, bool>),
+    /// Its votes are in [`election::Campaign`].
+    Candidate,
     Leader(Box<Leader>),
 }
 
@@ -206,6 +208,7 @@ impl Consensus {
             election_at: now.monotonic,
             ask_again_at: now.monotonic,
             campaign_term: term,
+            campaign: Campaign::default(),
             may_reuse_term,
             log,
             membership,
@@ -230,6 +233,7 @@ impl Consensus {
             led: LeaderCounts::default(),
             has_no_state: false,
             log_check,
+            purge: None,
         };
         shared.arm_first();
         let consensus = Self { shared, state: State::Follower };
@@ -309,6 +313,7 @@ impl Consensus {
             ConsensusInput::SnapshotEnded(peer) => self.on_snapshot_ended(peer),
             ConsensusInput::Install(installable) => self.on_install(installable, out),
             ConsensusInput::AskForState { first } => self.ask_for_state(first, out),
+            ConsensusInput::Purge => self.shared.purge_log(out),
             ConsensusInput::DiskFailed => self.on_disk_failed(),
             ConsensusInput::Transfer(target) => self.on_transfer(target),
             ConsensusInput::Lease { to, message } => self.shared.send(to, message, out),
@@ -383,6 +388,7 @@ impl Consensus {
             self.shared.ask_for_reads(out);
         }
         self.shared.send_acknowledgement(out);
+        self.shared.continue_purge();
         self.shared.write(out);
         self.shared.check_log(out);
         self.shared.deliver(out);
@@ -487,6 +493,12 @@ impl Consensus {
         self.shared.log.last()
     }
 
+    /// The last segment that the newest [`ConsensusInput::Purge`] removes.
+    #[must_use]
+    pub fn purged_segment(&self) -> Option<crate::types::SegmentId> {
+        self.shared.purge.map(|purge| purge.segment)
+    }
+
     /// The term of an entry; `None` beyond the end, and where the term is no longer known.
     #[must_use]
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
@@ -536,7 +548,7 @@ impl Consensus {
             // A pre-vote only asks about a term. If it raised this member's term below, a member that cannot
             // win would still depose the leader (Raft thesis §9.6).
             Message::Raft(RaftMessage::PreVote { end }) => {
-                return self.shared.on_pre_vote(from, term, *end, out);
+                return self.on_pre_vote(from, term, *end, out);
             }
             Message::Raft(RaftMessage::PreVoteReply { granted }) => {
                 return self.on_pre_vote_reply(from, term, *granted, out);
@@ -598,6 +610,7 @@ impl Consensus {
                 if self.follow(from, out) {
                     self.shared.on_heartbeat(from, commit, round, replicated, out);
                     self.shared.report_if_unusual(from, out);
+                    self.shared.resend_missing(from, out);
                 }
             }
             RaftMessage::HeartbeatReply { round } => {
@@ -626,9 +639,12 @@ impl Consensus {
 
     fn on_durable(&mut self, number: WriteNumber, out: &mut Vec<ConsensusEffect>) {
         while let Some(envelope) = self.shared.durability.released(number) {
+            if envelope.message == (RaftMessage::Vote { granted: true }).into() {
+                self.shared.on_vote_sent();
+            }
             out.push(ConsensusEffect::Send(envelope));
         }
-        if self.shared.durability.on_durable(number) {
+        if self.shared.durability.on_durable(self.shared.now, number) {
             self.on_own_vote_durable(out);
         }
         if let Some((leader, shared)) = self.leading() {
@@ -651,7 +667,7 @@ impl Consensus {
         match self.state {
             State::Follower => Role::Follower,
             State::PreCandidate(_) => Role::PreCandidate,
-            State::Candidate(_) => Role::Candidate,
+            State::Candidate => Role::Candidate,
             State::Leader(_) => Role::Leader,
         }
     }
@@ -685,7 +701,7 @@ impl Consensus {
         match &self.state {
             State::Follower => assert_ne!(*leader, member, "the member follows itself"),
             State::PreCandidate(_) => assert_eq!(*leader, None, "a pre-candidate that knows a leader"),
-            State::Candidate(_) => {
+            State::Candidate => {
                 assert_eq!((*leader, *vote), (None, member), "a candidate without its own vote")
             }
             State::Leader(leading) => {

@@ -38,6 +38,7 @@ pub use view::{View, check_and_prepare};
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{AlarmKind, ApplyError, Command};
 use crate::kv::lease::Lease;
+use crate::kv::mvcc::allowance::Allowance;
 use crate::kv::mvcc::{Cleaning, CleaningLimits};
 use crate::storage::{ReadFailed, StateReader, rows};
 use crate::types::entry::{Configuration, Entry, MemberHistory};
@@ -153,6 +154,14 @@ pub fn stored_applied<R: StateReader>(reader: &R) -> Result<Option<LogId>, ReadF
     if rows::is_empty(reader)? { Ok(None) } else { Ok(Some(tables::Tables::load(reader)?.applied.applied)) }
 }
 
+/// The revision of a store; 0 if the store is empty.
+///
+/// # Errors
+/// As [`stored_applied`].
+pub fn stored_revision<R: StateReader>(reader: &R) -> Result<Revision, ReadFailed> {
+    if rows::is_empty(reader)? { Ok(Revision(0)) } else { Ok(tables::Tables::load(reader)?.applied.revision) }
+}
+
 fn reached<R: StateReader>(Applier { store, index_log, .. }: &Applier<R>) -> Reached {
     let horizon =
         Horizon { compact_revision: store.compact_revision, index_log_from: index_log.checkpoint.first };
@@ -165,17 +174,25 @@ impl<R: StateReader> Machine<R> {
     /// # Errors
     /// As [`stored_applied`], or the cluster uses a newer feature level than this release supports.
     pub fn open(settings: MachineSettings, reader: R) -> Result<Self, ReadFailed> {
-        let machine = Self::open_unchecked(settings, reader)?;
+        Self::open_within(settings, reader, &Allowance::unlimited())
+    }
+
+    fn open_within(settings: MachineSettings, reader: R, allowance: &Allowance) -> Result<Self, ReadFailed> {
+        let machine = Self::open_unchecked(settings, reader, allowance)?;
         opening::check_some(&machine.applier.store, machine.limits.checked_bytes)?;
         Ok(machine)
     }
 
     /// Reads no value.
-    fn open_unchecked(settings: MachineSettings, reader: R) -> Result<Self, ReadFailed> {
+    fn open_unchecked(
+        settings: MachineSettings,
+        reader: R,
+        allowance: &Allowance,
+    ) -> Result<Self, ReadFailed> {
         let tables = tables::Tables::load(&reader)?;
         tables.levels.check(settings.limits.feature_level).map_err(ReadFailed::Rejected)?;
         let v2 = SpaceWriter::open(&reader)?;
-        let (store, index_log) = opening::open_store(reader, &tables)?;
+        let (store, index_log) = opening::open_store(reader, &tables, allowance)?;
         let own_requests = (settings.member, settings.incarnation);
         let applier = Applier::new(own_requests, (store, index_log), tables, v2, settings.limits);
         let hashes = CompactionHashes::default();
@@ -290,6 +307,11 @@ impl<R: StateReader> Machine<R> {
     #[must_use]
     pub fn is_congested(&self) -> bool {
         self.behind.bytes() + self.applier.batch.bytes > self.limits.unpersisted_bytes
+    }
+
+    /// Bytes of the batches that the state store has not confirmed yet.
+    pub(crate) const fn unpersisted_bytes(&self) -> usize {
+        self.behind.bytes()
     }
 
     /// Whether [`MachineEffect::Fatal`] has ended this machine.
@@ -466,8 +488,9 @@ impl<R: StateReader> Machine<R> {
                 self.earlier.add(store, self.limits.earlier_bytes);
                 self.dirty = true;
             }
+            let before_bytes = store.index_bytes();
             let (removed, horizon) = self.compactor.slice(store, leaves);
-            index_log.note_removed(removed);
+            index_log.note_removed(removed, before_bytes.saturating_sub(store.index_bytes()));
             self.dirty |= removed > 0;
             let limits = if self.is_full { self.limits.cleaning.urgent() } else { self.limits.cleaning };
             out.extend(

@@ -37,6 +37,7 @@ pub(crate) mod auto_compaction;
 pub(crate) mod disk;
 mod disk_alarm;
 mod display;
+mod index_memory;
 mod io;
 mod log_half;
 pub(crate) mod next_deadline;
@@ -50,7 +51,8 @@ pub(crate) mod v2_expiry;
 
 pub use agreement::{AgreementLimits, DigestEvent};
 pub use auto_compaction::Retention;
-pub use disk::{DISK_INTERVAL, DiskSpace, FileSystem, index_quota_bytes};
+pub use disk::{DISK_INTERVAL, DiskSpace, FileSystem};
+pub use index_memory::index_quota_bytes;
 pub use io::{
     LogEffect, LogInput, MemberEvent, PendingReply, SpaceAlarms, StateEffect, StateInput, StoreDone,
     StoreWork, ToLogHalf, ToStateHalf, WalDone, WalWork,

@@ -44,7 +44,7 @@ pub use unread::UnreadEvents;
 
 use crate::command::RequestError;
 use crate::command::limit::Limit;
-use crate::kv::auth::{Auth, AuthError, Caller, NO_AUTH};
+use crate::kv::auth::{Auth, AuthError, AuthRevision, Caller, NO_AUTH};
 use crate::kv::mvcc::{Claim, EncodedKeyValue, Event, EventKind};
 use crate::machine::View;
 use crate::storage::StateReader;
@@ -137,6 +137,8 @@ pub struct WatchRequest {
     pub fragment: bool,
     /// The user that must be allowed to read the whole range for as long as the watch exists.
     pub caller: Caller,
+    /// See [`Auth::check_login`].
+    pub login: Option<AuthRevision>,
     /// The host has no memory for the watch. The hub rejects it, so that responses keep the order of requests.
     pub lacks_memory: bool,
 }
@@ -300,7 +302,7 @@ pub enum Canceled {
     NegativeStart,
     /// The client may try again after other watches have ended.
     TooManyWatches(WatchLimit),
-    /// The caller may not read the whole range, or not any more.
+    /// The caller may not read the whole range, or its password has changed.
     Forbidden(AuthError),
 }
 

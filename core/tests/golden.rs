@@ -548,6 +548,15 @@ fn lineage_commands() -> Vec<Command> {
 }
 
 #[test]
+fn the_draw_of_a_restored_cluster_keeps_its_bytes() {
+    let new = NewLineage { id: LineageId(0xc), began: WallMs(1_000) };
+    let fork = Fork { parent: None, revision: Revision(9), log: None };
+    let draw = Command::Lineage(LineageStep::DrawAt(new, vec![fork], Revision(300)));
+    let bytes = quorate_core::command::encode_command(&draw);
+    assert!(bytes.ends_with(&[0x11, 2, 0xc, 0xe8, 7, 1, 0, 18, 0, 0xd8, 4]), "{bytes:x?}");
+}
+
+#[test]
 fn every_message_between_members_keeps_its_bytes() {
     assert_all_shown(&messages(), concern_number, 6);
     assert_all_shown(&raft_messages(), raft_number, 13);

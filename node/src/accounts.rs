@@ -2,9 +2,10 @@
 
 use crate::client::requests::prefix_end;
 use anyhow::{Context as _, Result, anyhow, ensure};
+use quorate_config::text_file::{self, TEXT_BYTES_MAX};
 use quorate_web::proto::authpb::{Permission, permission::Type};
 use serde::Deserialize;
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, path::Path};
 
 /// bcrypt would ignore further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -45,8 +46,12 @@ impl Accounts {
     /// # Errors
     /// The first mistake, with the name of the user or the role.
     pub fn read(file: &Path) -> Result<Self> {
-        let text: Text =
-            serde_saphyr::from_str(&fs::read_to_string(file)?).map_err(|error| anyhow!("{error}"))?;
+        let text = text_file::read(file, TEXT_BYTES_MAX)?;
+        // This skips empty documents, such as the one after a closing `---`.
+        let mut documents: Vec<Text> =
+            serde_saphyr::from_multiple(&text).map_err(|error| anyhow!("{error}"))?;
+        let text = documents.pop().unwrap_or_default();
+        ensure!(documents.is_empty(), "the file has several YAML documents: remove the `---` between them");
         let mut users = text.users;
         let mut roles = BTreeMap::from([("root".to_owned(), Vec::new())]);
         for (role, prefixes) in text.roles {
@@ -63,12 +68,12 @@ impl Accounts {
                 );
             }
             let Some(file) = &user.password_file else { continue };
-            user.password = fs::read_to_string(file).with_context(|| format!("cannot read {file}"))?;
-            // Some clients would send a line break as a part of the password, and others would not.
-            ensure!(
-                !user.password.ends_with('\n'),
-                "the password in {file} ends with a line break: remove it"
-            );
+            let text = text_file::read(file.as_ref(), TEXT_BYTES_MAX)
+                .with_context(|| format!("cannot read {file}"))?;
+            // As with `user add < FILE`, the end of the line is no part of the password.
+            let (line, rest) = text.split_once(['\n', '\r']).unwrap_or((&text, ""));
+            ensure!(rest.trim().is_empty(), "{file} has several lines: keep only the password of {name}");
+            line.clone_into(&mut user.password);
             ensure!(!user.password.is_empty(), "{file} is empty: write the password of {name} into it");
             ensure!(
                 user.password.len() <= PASSWORD_BYTES_MAX,

@@ -17,6 +17,7 @@ use crate::{
         wal::{self, Wal, WalError, WalListener},
     },
 };
+use aws_lc_rs::digest::{self, SHA256};
 use quorate_config::memory::MemoryBudget;
 use quorate_core::{
     consensus::Entry,
@@ -27,7 +28,6 @@ use quorate_core::{
 use quorate_etcd::{
     BLOCK_BYTES, DIGEST_BYTES, Database, Destination, EtcdState, FileBytes, ImportedKeys, Importer,
 };
-use ring::digest::{self, SHA256};
 use std::{
     collections::BTreeSet,
     fs::{self, File},

@@ -18,8 +18,8 @@ pub mod startup;
 pub mod storage;
 pub mod telemetry;
 
+use aws_lc_rs::rand::{SecureRandom as _, SystemRandom};
 pub use quorate_web::url;
-use ring::rand::{SecureRandom as _, SystemRandom};
 
 /// Logs the reason and ends the process, for errors after which the member can no longer guarantee durability
 /// or consistency.

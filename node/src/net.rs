@@ -2,6 +2,7 @@
 
 pub mod listen;
 pub mod page;
+pub(crate) mod resolver;
 pub(crate) mod slots;
 pub mod srv;
 pub mod tls;

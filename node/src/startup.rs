@@ -6,6 +6,8 @@ mod banner;
 mod discovery;
 mod first_users;
 mod force;
+mod getting_ready;
+mod inquiry;
 pub(crate) mod join;
 mod outdated;
 pub mod own_backup;
@@ -19,6 +21,7 @@ mod signals;
 mod sponsor;
 mod stand_in;
 mod token_keys;
+mod ways;
 
 use crate::{
     clock::Clock,
@@ -34,7 +37,7 @@ use crate::{
     telemetry::{member_names::MEMBER_NAMES, threads},
     url::Url,
 };
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow};
 use discovery::FirstMembers;
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use quorate_config::{
@@ -43,11 +46,12 @@ use quorate_config::{
     tls::TlsSettings,
 };
 use quorate_core::{
-    cluster::{admission::REMOVED, lineage::NewLineage, survivors},
+    cluster::{admission::REMOVED, lineage::NewLineage, revisions, survivors},
     types::{LineageId, MemberId},
 };
 use recover::{Flags, RecoveredMember};
 use stand_in::StandIn;
+use ways::{Entered, Process};
 
 /// Runs a member until a signal stops it or the cluster removes it.
 ///
@@ -85,52 +89,25 @@ pub fn run(config: Config, restore_backup: restore::Restore) -> Result<()> {
         target: "quorate", budget_bytes = config.memory.bytes, derived_from = %config.memory.because,
         "memory budget for buffers and caches (--memory-budget-bytes)"
     );
-    let forced = force::requested(&config, &directory)?;
-    let joined = if config.auto_join && forced.is_none() {
+    if config.auto_join {
         sockets.clients.iter().chain(&sockets.http_clients).for_each(Endpoint::refuse_connections);
-        applicant::recover_or_join(&config, &directory, &sockets.peers, &tls.peers, &system)?
-    } else {
-        None
+    }
+    let process = Process {
+        config: &config,
+        endpoints: &sockets.peers,
+        tls: &tls.peers,
+        system: &system,
+        restore_backup,
+        is_forced: force::is_requested(&config, &directory)?,
     };
-    let mut recovered = match joined {
-        Some(recovered) => recovered,
-        None => recover::recover(&directory, &flags, config.memory)?,
+    let recovered = match ways::enter(&directory, &flags, config.memory, Some(&process))? {
+        Entered::Member(recovered) => *recovered,
+        Entered::Removed(member) => {
+            log_removed(&directory, member);
+            return Ok(());
+        }
     };
     warn_of_ignored_flags(&config, &flags, &recovered);
-    // Only a founder has entries in a new log, and this log is not on the disk yet.
-    if let Some(location) = config.backup.restore_from.as_deref().map(std::path::Path::new)
-        && recovered.founded
-        && !recovered.log.entries.is_empty()
-    {
-        let founding = found()?;
-        drop(recovered);
-        let running = system.block_on(restore::running_cluster(&founding, &tls.peers))?;
-        let settings = &config.backup;
-        let directory = &directory;
-        restore::run(
-            &restore::Request { location, settings, directory, founding: &founding, running },
-            restore_backup,
-        )?;
-        recovered = recover::recover(directory, &flags, config.memory)?;
-    }
-    if recovered.machine.view().removed().contains(&recovered.identity.member) {
-        log_removed(&directory, recovered.identity.member);
-        return Ok(());
-    }
-    if let Some(bump_revision) = forced.filter(|_| force::has_data(&recovered)) {
-        let peer_urls = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
-        if leave_others(&mut recovered, Some(peer_urls), bump_revision)? {
-            tracing::warn!(
-                target: "quorate", member_id = %recovered.identity.member,
-                cluster_id = %recovered.identity.cluster,
-                "continuing as a new cluster of one (--force-new-cluster): never start the other members \
-                 with their old data again"
-            );
-        }
-    }
-    if let Some(reason) = outdated::reason(&directory, &recovered.identity)? {
-        bail!(reason);
-    }
     system.block_on(serve::serve(config, directory, recovered, sockets, tls, stand_in))
 }
 
@@ -201,7 +178,7 @@ fn no_thread(error: std::io::Error) -> anyhow::Error {
     anyhow!("cannot start a thread: {error}; check the limit of processes (ulimit -u)")
 }
 
-/// The reasons why the certificates and keys in the flags cannot be used.
+/// The reasons why the certificates and keys in the flags cannot be used for a start on the data of etcd.
 #[must_use]
 pub fn unusable_files(config: &Config) -> Vec<String> {
     let token_error = config.token_settings.as_ref().and_then(|tokens| token_keys::check(tokens).err());
@@ -209,6 +186,7 @@ pub fn unusable_files(config: &Config) -> Vec<String> {
         check_files(&config.client_tls).err().map(|error| format!("cannot serve clients over TLS: {error}")),
         check_files(&config.peer_tls).err().map(|error| format!("cannot use TLS between members: {error}")),
         token_error.map(|error| error.to_string()),
+        etcd_data::plain_leftovers(config),
     ];
     problems.into_iter().flatten().collect()
 }
@@ -287,17 +265,19 @@ fn new_lineage() -> NewLineage {
     NewLineage { id: LineageId(u64::from_le_bytes(random())), began: Clock.now().wall }
 }
 
-/// As [`survivors::continue_alone`].
+/// As [`survivors::continue_alone`]. `bump_revision`: the value of the flag, if it is set.
 ///
 /// # Errors
 /// The member cannot continue alone: see [`survivors::AloneError`].
 pub fn leave_others(
     recovered: &mut RecoveredMember,
     peer_urls: Option<Vec<String>>,
-    bump_revision: i64,
+    bump_revision: Option<i64>,
 ) -> Result<bool> {
     let RecoveredMember { log, machine, identity, announced, .. } = recovered;
-    let has_changed = survivors::continue_alone(log, machine, peer_urls, bump_revision, new_lineage());
+    let lineage = new_lineage();
+    let bump_revision = revisions::bump_of_recovery(log, machine, bump_revision, lineage.began);
+    let has_changed = survivors::continue_alone(log, machine, peer_urls, bump_revision, lineage);
     announced.lineage = log.planner.lineage();
     identity.clone_from(&log.identity);
     Ok(has_changed?)

@@ -4,6 +4,7 @@ pub(crate) mod aside;
 mod budget;
 pub mod data_dir;
 pub mod durable;
+pub(crate) mod earlier;
 pub mod encryption;
 pub mod error;
 pub mod owner;

@@ -23,7 +23,7 @@ pub enum TelemetryError {
     AuditLog(PathBuf, io::Error),
     /// No exporter of spans can be built for this address.
     #[error("{1} (--distributed-tracing-address={0})")]
-    Exporter(String, opentelemetry_otlp::ExporterBuildError),
+    Exporter(String, String),
     /// A file of `--log-outputs` cannot be opened.
     #[error("cannot open log output {0}: {1} (--log-outputs)")]
     LogOutput(PathBuf, io::Error),

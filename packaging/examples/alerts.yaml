@@ -45,6 +45,20 @@ groups:
         annotations:
           summary: "one in 100 round trips from {{ $labels.instance }} to member {{ $labels.To }} takes {{ $value }} s"
           runbook_url: DOCS/guides/alerts.md#etcdmembercommunicationslow
+      - alert: quorateFinding
+        expr: max by (job, kind, member) (quorate_verdict_finding{job=~".*(etcd|quorate).*", level="warning"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "quorate status reports {{ $labels.kind }} {{ $labels.member }}"
+          runbook_url: DOCS/guides/alerts.md#quoratefinding
+      - alert: quorateCriticalFinding
+        expr: max by (job, kind, member) (quorate_verdict_finding{job=~".*(etcd|quorate).*", level="critical"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "quorate status reports {{ $labels.kind }} {{ $labels.member }}"
+          runbook_url: DOCS/guides/alerts.md#quoratefinding
       - alert: quorateAlarm
         expr: max by (job, alarm_type, server_id) (etcd_debugging_server_alarms{job=~".*(etcd|quorate).*"}) > 0
         labels: {severity: critical}

@@ -1,3 +1,6 @@
+# As it happened: A member had wrong keys, got a right state, and went down before the next digest of the keys. The
+# others kept its wrong digest, while newer ones replaced those of the quorum that had refuted it. The wrong digest
+# then looked like an open dispute.
 harm: The old digest of a repaired member that is down raises the CORRUPT alarm, although all states are right.
 changes:
   - file: core/src/member/agreement.rs

@@ -1,3 +1,5 @@
+# As it happened: A log full of uncommitted entries made the follower drop every append, including those that would
+# have committed or replaced these entries.
 harm: >-
   A follower with too many unapplied bytes ignores appends, even if no committed entry is left to apply.
 changes:

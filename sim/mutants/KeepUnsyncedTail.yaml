@@ -1,3 +1,5 @@
+# As it happened: After a failed sync, the data stays readable in the page cache, but no later sync writes it. A
+# restarted member counted this data as durable and appended after it.
 harm: >-
   After a restart the unsynced tail of the WAL is synced but not written again, although a failed sync may
   have lost it.

@@ -1,3 +1,5 @@
+# As it happened: A new voter needs the list of members to start. If only outgoing voters had the joint configuration,
+# no new voter could get this list. And without the vote of a new voter, no member could be elected.
 harm: The list of members for a new voter lacks the outgoing voters, although only they may know of it.
 changes:
   - file: core/src/cluster/admission/roster.rs

@@ -1,3 +1,5 @@
+# As it happened: A POST creates a node with a generated name (an in-order key). If a client had already created a
+# node with this name, the POST replaced that node.
 harm: Creating a v2 node in order replaces a node that a client has created under the same name.
 changes:
   - file: core/src/v2/space.rs

@@ -1,3 +1,5 @@
+# As it happened: The deadline for the next corruption check of the state stayed in the past, so the state half was
+# woken again and again.
 harm: A member with a diverged state is woken again and again to read it back.
 changes:
   - file: core/src/member/state_half.rs

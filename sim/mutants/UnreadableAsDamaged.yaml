@@ -1,3 +1,5 @@
+# As it happened: Any error while opening the state store counted as damage. With too few file descriptors, every
+# member moved its intact state aside.
 harm: At a start, a state store that cannot be read counts as damaged.
 changes:
   - file: core/src/cluster/start.rs

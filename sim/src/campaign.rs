@@ -154,7 +154,8 @@ fn run_one(schedule: &Schedule, arguments: &Arguments) -> Result<u8, String> {
         return Ok(VIOLATION);
     }
     if !arguments.explain {
-        println!("seed {}: no violation found", schedule.seed);
+        let until = if outcomes.early_end.is_some() { " before its early end" } else { "" };
+        println!("seed {}: no violation found{until}", schedule.seed);
     }
     Ok(CLEAN)
 }

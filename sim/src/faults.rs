@@ -26,6 +26,7 @@ pub mod scene;
 pub mod schedule;
 pub mod shutdown;
 pub mod snapshots;
+pub mod stall;
 
 inject::faults! {
     auto_join::{AutoJoin},
@@ -45,4 +46,5 @@ inject::faults! {
     scenarios::{Scenario},
     shutdown::{Shutdown},
     snapshots::{ReceiverKill, SenderKill, SnapshotCut, SnapshotFlip},
+    stall::{StallAll},
 }

@@ -3,12 +3,19 @@
 //! The checks of the main simulation assume one log for all members. Here, a machine may found, join, restore or
 //! leave a cluster, with the production actors and the decisions of [`quorate_core::cluster`]. Time passes in ticks,
 //! and disks neither tear nor fail. The checks ignore all ids, and follow the keys that clients have written.
+//!
+//! A second site has one cluster on small machines, see [`shortages`].
 
 mod bucket;
+mod first_steps;
+mod hardware;
 mod links;
 mod machine;
 mod process;
+mod shortages;
+mod start;
 mod stories;
+mod writers;
 
 use crate::engine::checker::Checker;
 use crate::engine::randomness::{Purpose, Rng};
@@ -16,12 +23,13 @@ use crate::engine::verdict::Violation;
 use bucket::Bucket;
 use links::Links;
 use machine::{Disk, Flags, Machine, Run};
-use quorate_core::cluster::auto_join::{Application, Decision, JoinReply, sponsor};
-use quorate_core::member::Body;
-use quorate_core::types::{Now, Revision};
+use quorate_core::types::{Now, Revision, WallMs};
 use std::time::Duration;
+use writers::Writers;
 
 const TICK: Duration = Duration::from_millis(20);
+/// The wall clock at the first tick, in the year 2030.
+const FIRST_TICK: WallMs = WallMs(1_900_000_000_000);
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(200);
 /// The longest wait for a condition: 150 election timeouts.
 const PATIENCE_TICKS: u64 = 1_500;
@@ -32,12 +40,16 @@ const PUT_PERMILLE: u64 = 60;
 
 type Checked = Result<(), (Checker, String)>;
 
-/// Runs the story of a seed.
+/// Runs the stories of a seed.
 pub(crate) fn run(seed: u64) -> Option<Violation> {
-    let mut site = Site { rng: Rng::new(seed, Purpose::Site, 0), ..Site::default() };
-    let (checker, text) = stories::tell(&mut site).err()?;
-    let text = format!("at a site with several clusters, {text}\n{}", site.diary.join("\n"));
-    Some(Violation { checker, at: site.now.monotonic.0.as_nanos() as u64, text: text.into() })
+    let tell = |purpose, place: &str, story: fn(&mut Site) -> Checked| {
+        let mut site = Site { rng: Rng::new(seed, purpose, 0), ..Site::default() };
+        let (checker, text) = story(&mut site).err()?;
+        let text = format!("{place}, {text}\n{}", site.diary.join("\n"));
+        Some(Violation { checker, at: site.now.monotonic.0.as_nanos() as u64, text: text.into() })
+    };
+    tell(Purpose::Site, "at a site with several clusters", stories::tell)
+        .or_else(|| tell(Purpose::Capacity, "on small machines", shortages::tell))
 }
 
 #[derive(Default)]
@@ -46,11 +58,13 @@ struct Site {
     rng: Rng,
     machines: Vec<Machine>,
     links: Links,
-    buckets: [Bucket; 2],
+    buckets: [Bucket; 3],
     puts: u64,
     /// The highest revision that a client of production has seen.
     highest: Revision,
     diary: Vec<String>,
+    /// The clients of machines with [`Flags::hardware`].
+    writers: Writers,
 }
 
 impl Site {
@@ -72,8 +86,8 @@ impl Site {
         let mut waiting = machines.to_vec();
         while !waiting.is_empty() {
             let at = waiting.swap_remove(self.rng.below(waiting.len() as u64) as usize);
-            self.machines[at].start(self.now, &mut self.rng);
             self.note(at, "starts");
+            self.boot(at)?;
             let ticks = self.rng.long_tail(0, 30);
             self.pass(ticks)?;
         }
@@ -100,7 +114,11 @@ impl Site {
     }
 
     fn until(&mut self, wish: &str, holds: impl Fn(&Self) -> bool) -> Checked {
-        for _ in 0..PATIENCE_TICKS {
+        self.within(PATIENCE_TICKS, wish, holds)
+    }
+
+    fn within(&mut self, ticks: u64, wish: &str, holds: impl Fn(&Self) -> bool) -> Checked {
+        for _ in 0..ticks {
             if holds(self) {
                 return Ok(());
             }
@@ -121,16 +139,21 @@ impl Site {
 
     fn tick(&mut self) -> Checked {
         self.now.monotonic = self.now.monotonic + TICK;
+        self.now.wall = WallMs(FIRST_TICK.0 + self.now.monotonic.0.as_millis() as u64);
         for at in 0..self.machines.len() {
             if self.rng.permille(CHORES_PERMILLE) {
                 self.links.dial(&mut self.machines, at, self.now.monotonic);
                 self.apply(at)?;
+                self.ask_leader(at);
                 self.machines[at].do_chores(self.now, &mut self.rng);
                 if let Some(place) = self.machines[at].flags.backup_to {
                     self.buckets[place].save(&mut self.machines[at])?;
                 }
             }
-            if self.rng.permille(PUT_PERMILLE) {
+            if self.machines[at].flags.hardware.is_some() {
+                self.machines[at].measure_disk(self.now);
+                self.writers.write(at, &mut self.machines[at], &mut self.rng);
+            } else if self.rng.permille(PUT_PERMILLE) {
                 self.puts += 1;
                 self.machines[at].put(self.puts);
             }
@@ -147,7 +170,11 @@ impl Site {
         let had_alarm = process.view.is_superseded();
         let turn = process.turn(self.now, &mut machine.disk);
         let raises_alarm = !had_alarm && process.view.is_superseded();
-        if turn.has_acknowledged {
+        if let Some(hardware) = machine.flags.hardware {
+            let blame = |text| (Checker::Capacity, format!("{} {text}", machine.flags));
+            hardware.check(process, &machine.disk, &turn).map_err(blame)?;
+            self.writers.on_replies(at, &turn.replies);
+        } else if turn.has_acknowledged {
             if machine.flags.tenant == stories::PRODUCTION {
                 self.highest = self.highest.max(process.view.revision());
             }
@@ -160,76 +187,15 @@ impl Site {
         }
         if let Some(end) = turn.end {
             self.note(at, &format!("ends: {end}"));
-            self.machines[at].on_end(&end, self.now, &mut self.rng);
-            self.links.close(&mut self.machines);
+            self.on_end(at, &end)?;
         }
         Ok(())
-    }
-
-    /// One round of a process without usable data.
-    fn apply(&mut self, at: usize) -> Checked {
-        let Run::Applying(applicant, application) = &self.machines[at].run else { return Ok(()) };
-        let (contacts, application) = (applicant.contacts(), application.clone());
-        let mut round = Vec::new();
-        for urls in contacts {
-            let asked = self.machines.iter().position(|machine| machine.answers_at(&urls));
-            let reply =
-                asked.map_or(JoinReply::Wait("does not answer".into()), |of| self.answer(of, &application));
-            if let (Some(asked), JoinReply::Accepted(_)) = (asked, &reply)
-                && let Some(key) =
-                    self.machines[at].disk.keys.difference(&self.machines[asked].disk.keys).next()
-            {
-                let text =
-                    format!("{} gives up its disk for a cluster that lacks {key}", self.machines[at].flags);
-                return Err((Checker::LastCopy, text));
-            }
-            round.push((urls, reply));
-        }
-        let machine = &mut self.machines[at];
-        let Run::Applying(applicant, _) = &mut machine.run else { unreachable!("only others were asked") };
-        match applicant.decide(&round, self.now.monotonic) {
-            Decision::Wait(_) => {}
-            Decision::ChangeId => machine.begin_application(application.lineage, self.now, &mut self.rng),
-            Decision::Join(place) => {
-                machine.join(place, self.now, &mut self.rng);
-                self.note(at, "joins");
-            }
-            Decision::Found => {
-                let outcome = machine.found(&self.buckets, self.now, &mut self.rng);
-                self.note(at, outcome);
-            }
-        }
-        Ok(())
-    }
-
-    fn answer(&mut self, asked: usize, application: &Application) -> JoinReply {
-        let Machine { flags, run, .. } = &mut self.machines[asked];
-        let process = match run {
-            Run::Member(process) => process,
-            Run::Applying(applicant, _) => return applicant.reply(self.now.monotonic),
-            Run::Stopped => unreachable!("the machine answers"),
-        };
-        let (roster, status, cluster) = (process.roster(), process.log.status(), process.identity().cluster);
-        let is_founder = status.member == flags.founder() && application.token == flags.token;
-        if is_founder && flags.plan().is_open(status.term, roster.is_imported) {
-            return JoinReply::Founded(flags.plan());
-        }
-        if let Err(reply) = application.check(flags.token, cluster, &roster) {
-            return reply;
-        }
-        if process.leads() {
-            match sponsor(application, Some(application.member), cluster, &roster) {
-                Ok(change) => process.request(Body::Reconfigure(change)),
-                Err(reply) => return reply,
-            }
-        }
-        JoinReply::Wait("asks the leader".into())
     }
 }
 
 #[cfg(test)]
 #[test]
-fn several_clusters_stay_apart() {
+fn several_clusters_stay_apart_and_small_machines_recover() {
     for seed in crate::seeds::seeds(100) {
         if let Some(violation) = run(seed) {
             panic!("seed {seed}: {}", violation.text.words);

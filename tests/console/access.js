@@ -150,10 +150,12 @@ export const claims = {
     await page.getByRole('combobox').selectOption('alice');
     await page.getByRole('textbox', { name: 'Key' }).fill('/app/config');
     await press(page, 'Check');
-    await sees(page, 'alice may read this key');
+    await sees(page, 'alice may read /app/config');
     await sees(page, 'The role shop may read keys with the prefix /app/.');
-    await sees(page, 'alice may not write this key');
+    await sees(page, 'alice may not write /app/config');
     await inspect(page, 'users');
+    await page.getByRole('textbox', { name: 'Key' }).fill('/secret/password');
+    assert.equal(await page.getByText('alice may').count(), 0);
 
     await follow(page, 'v2 keys');
     await page.getByLabel('v2 user').fill('root');
@@ -182,6 +184,36 @@ export const claims = {
     await sees(dialog(page), 'Permission denied');
     await press(dialog(page), 'Log in as another user');
     await sees(page, 'This cluster requires a user name');
+  },
+
+  async 'an import with one forbidden key writes nothing, and names the key'() {
+    const page = await open('keys?prefix=/app/');
+    await logIn(page, 'alice');
+    const names = [...Array.from({ length: 300 }, (_, at) => `/app/flags/new/${at}`), '/app/forbidden'];
+    const buffer = Buffer.from(JSON.stringify({ kvs: names.map((name) => ({ key: base64(name) })) }));
+    await page
+      .locator('input[type=file]')
+      .setInputFiles({ name: 'keys.json', mimeType: 'text/plain', buffer });
+    await press(dialog(page), 'Import');
+    await sees(dialog(page), 'Nothing was written, because you may not read and write /app/forbidden.');
+    await inspect(page, 'forbidden');
+    const { token } = await call('v3/auth/authenticate', { name: 'alice', password: "alice's" });
+    assert.equal(await get(names[0], { token }), undefined);
+  },
+
+  async 'a logout ends the login of all tabs'() {
+    const page = await open('key?key=/secret/password');
+    const other = await page.context().newPage();
+    await other.goto(page.url());
+    for (const tab of [page, other]) {
+      await logIn(tab, 'root');
+      await sees(tab, 'hunter2');
+    }
+    await press(page, 'Log out');
+    for (const tab of [page, other]) {
+      await sees(tab, 'This cluster requires a user name');
+      assert.doesNotMatch(await tab.content(), /hunter2/);
+    }
   },
 
   async 'a login sets no cookie, which a browser would add to the requests of other sites'() {

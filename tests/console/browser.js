@@ -1,10 +1,13 @@
-// The system's Chromium. Each page fails its claim if a script throws, if the browser enforces the content
+// The system's Chromium or Firefox. Each page fails its claim if a script throws, if the browser enforces the content
 // security policy against it, or if it sends a request to another host.
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
+import { userInfo } from 'node:os';
 import axe from 'axe-core';
 import { chromium } from 'playwright-core';
+// From 1.65 on, Playwright needs `emulation.setMediaFeaturesOverride`, which Firefox 153 lacks.
+import { firefox } from 'playwright-for-firefox';
 import { LIMIT_MS, settings } from './members.js';
 
 const SCREENS = { desktop: { width: 1360, height: 800 }, phone: { width: 380, height: 760 } };
@@ -12,15 +15,26 @@ const SCREENS = { desktop: { width: 1360, height: 800 }, phone: { width: 380, he
 const HOURS_PAST_NOON = new Date().getUTCHours() - 12;
 const timezoneId = `Etc/GMT${HOURS_PAST_NOON < 0 ? '' : '+'}${HOURS_PAST_NOON}`;
 
-const executablePath = execFileSync('sh', [
-  '-c',
-  'command -v chromium || command -v chromium-browser',
-]).toString();
-export const browser = await chromium.launch({ executablePath: executablePath.trim() });
+const find = (...names) =>
+  execFileSync('sh', ['-c', names.map((name) => `command -v ${name}`).join(' || ')])
+    .toString()
+    .trim();
+/** Firefox refuses to run as root in the home of another user, as after `sudo --preserve-env`. */
+const env = { ...process.env, HOME: userInfo().homedir };
+/** The channel makes Playwright drive an unchanged Firefox, over WebDriver BiDi. */
+export const browser = await (settings.suite === 'firefox'
+  ? firefox.launch({ channel: 'moz-firefox', executablePath: find('firefox-esr', 'firefox'), env })
+  : chromium.launch({ executablePath: find('chromium', 'chromium-browser') }));
 const opened = [];
 
-/** Opens a page of the console, such as `keys?prefix=/app/`, in a new profile. */
-export async function open(path, { member = 0, origin = `http://${settings.members[member]}` } = {}) {
+const originOf = (member) =>
+  settings.token ? `https://${settings.secure[member]}` : `http://${settings.members[member]}`;
+
+/**
+ * Opens a page of the console, such as `keys?prefix=/app/`, in a new profile. If the suite has a token, the
+ * page uses TLS, and root logs in.
+ */
+export async function open(path, { member = 0, origin = originOf(member) } = {}) {
   const context = await browser.newContext({
     viewport: SCREENS.desktop,
     ignoreHTTPSErrors: true,
@@ -36,6 +50,10 @@ export async function open(path, { member = 0, origin = `http://${settings.membe
   page.on('request', (request) => new URL(request.url()).origin === origin || faults.push(request.url()));
   opened.push({ page, faults });
   await page.goto(`${origin}/#/${path}`);
+  if (settings.token) {
+    await logIn(page, 'root', settings.password);
+    await sees(page, 'Log out');
+  }
   return page;
 }
 

@@ -35,6 +35,7 @@ export const claims = {
 
   async 'open pages show a killed member, a lost leader, and the return of both'() {
     await isServing(0);
+    const { ID } = await call('v3/lease/grant', { TTL: 3600 });
     const [cluster, timeline, key] = [
       await open('cluster'),
       await open('timeline'),
@@ -66,6 +67,10 @@ export const claims = {
 
     await order('kill', 2);
     await sees(key, 'This member has no leader');
+    const leases = await open('leases');
+    await press(leases, 'Revoke');
+    await sees(dialog(leases), 'Nothing was changed');
+    assert.doesNotMatch(await dialog(leases).innerText(), /may have been/);
     await press(key, 'Edit');
     await key.getByRole('textbox').fill('written after the outage');
     await press(key, 'Review and save');
@@ -75,6 +80,7 @@ export const claims = {
     await Promise.all([0, 1, 2].map(isServing));
     await press(dialog(key), 'Save');
     await sees(key, 'Saved at revision');
+    await call('v3/lease/revoke', { ID });
     assert.equal(await get('/app/config'), 'written after the outage');
 
     await Promise.all([sees(cluster, /^3 of 3$/), sees(watch, '/app/missed')]);
@@ -114,6 +120,32 @@ export const claims = {
     await until(async () => (await start()) !== fitted);
     await timeline.getByRole('button', { name: /Fit/ }).click();
     await until(async () => (await start()) === fitted);
+  },
+
+  async 'the timeline puts a pause before its election, and invents neither outages nor elections'() {
+    const [m1, m2, m3] = (await call('console/api/session')).members
+      .toSorted((a, b) => a.name.localeCompare(b.name))
+      .map(({ id }) => id);
+    const now_ms = Date.now();
+    const at = (s, kind, fields) => ({ at_ms: now_ms - 60_000 + s * 1000, kind, ...fields });
+    const pause = (member, lost_s, silent_ms) => [
+      at(lost_s, 'peer_lost', { member, silent_ms }),
+      at(21, 'peer_connected', { member }),
+    ];
+    // All members have restarted since m1 was elected. Then m1 is paused from second 10 to second 20.
+    const known = at(0, 'leader_changed', { term: 5, leader: m1 });
+    const elected = at(12, 'leader_changed', { term: 6, leader: m2 });
+    const members = [
+      { id: m1, events: [known, ...pause(m2, 20, 10_000), ...pause(m3, 20, 10_000)] },
+      { id: m2, events: [known, at(12, 'campaigned', { term: 6 }), elected, ...pause(m1, 15, 5000)] },
+      { id: m3, events: [known, elected, ...pause(m1, 15, 5000)] },
+    ];
+    const page = await open('leases');
+    await page.route('**/api/timeline', (route) => route.fulfill({ json: { now_ms, members } }));
+    await follow(page, 'Timeline');
+    await page.getByRole('row', { name: /term 5 Known as the leader/ }).waitFor();
+    const labels = ['leader of term 6', 'election', 'unreachable', 'leader of term 5'];
+    assert.deepEqual(await page.locator('td .badge').allInnerTexts(), labels);
   },
 
   async 'times of an earlier day have their date, and do not overlap on the timeline'() {

@@ -150,7 +150,7 @@ export const claims = {
 
     await go(page, past);
     await press(page, 'Restore');
-    for (const label of ['Also overwrite 1 newer value', 'Also restore 1 key'])
+    for (const label of ['Also overwrite 1 newer value', 'Also write 1 key that had a lease'])
       await page.getByLabel(label).check();
     await press(dialog(page), 'Restore');
     await sees(page, /^151 keys, /);
@@ -272,7 +272,7 @@ export const claims = {
     await page.locator('input[type=file]').setInputFiles(file);
     await sees(dialog(page), '449 new, 1 changed');
     await inspect(page, 'import');
-    await press(dialog(page), 'Import 450 keys');
+    await press(dialog(page), 'Import');
     await sees(page, /^450 keys, /);
     assert.equal(await get('/customers/1234'), '{"name":"Ada","city":"Reykjavík"}');
   },

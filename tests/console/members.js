@@ -19,7 +19,7 @@ export async function order(verb, member) {
   await once(answers, 'line');
 }
 
-export async function call(path, body = {}, { token, member = 0 } = {}) {
+export async function call(path, body = {}, { token = settings.token, member = 0 } = {}) {
   const request = {
     method: 'POST',
     body: JSON.stringify(body),
@@ -41,6 +41,9 @@ export async function putAll(pairs) {
     await call('v3/kv/txn', { success: puts.map((request_put) => ({ request_put })) });
   }
 }
+
+export const remove = (prefix) =>
+  call('v3/kv/deleterange', { key: base64(prefix), range_end: base64(`${prefix.slice(0, -1)}0`) });
 
 /** The value of a key as text, or `undefined`. */
 export async function get(key, options) {

@@ -1,11 +1,12 @@
 // Claims about each page: first with an empty store, then with content.
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
 import { dialog, follow, go, inspect, open, press, sees, verdict } from './browser.js';
 import { coordinate, fill } from './data.js';
-import { base64, call, get, put, settings, stopCommands, until } from './members.js';
+import { base64, call, get, put, quorate, remove, settings, stopCommands, until } from './members.js';
 
 const LOAD_BYTES_MAX = 200_000;
 const IDLE_MS = 6000;
@@ -100,6 +101,24 @@ export const claims = {
     await press(dialog(page), 'Move the leader');
     await sees(card, /^leader$/);
     assert.equal(BigInt((await call('v3/maintenance/status')).leader).toString(16), target.id);
+    await follow(page, 'Timeline');
+    await page
+      .getByRole('row', { name: `${target.name} handover` })
+      .first()
+      .waitFor();
+    await sees(page, 'The previous leader has handed over');
+  },
+
+  async 'a move beside a higher priority says that it will not last'() {
+    const json = await call('console/api/cluster');
+    const leader = json.members.find(({ id }) => id === json.leader);
+    assert.equal(leader.status.leader_priority++, 1);
+    const page = await open('leases');
+    await page.route('**/api/cluster', (route) => route.fulfill({ json }));
+    await go(page, 'cluster');
+    await press(page, 'Make leader');
+    await sees(dialog(page), `${leader.name} has the priority 2`);
+    await inspect(page, 'priority');
   },
 
   async 'an alarm appears with its next step, without a reload'() {
@@ -170,6 +189,33 @@ export const claims = {
       if (name === 'queues') await sees(page, '2 jobs, 1 claimed.');
       await inspect(page, name);
     }
+  },
+
+  async 'a lock that waits for a lock below its name has no holder'() {
+    const { ID } = await call('v3/lease/grant', { TTL: 3600 });
+    await call('v3/lock/lock', { name: base64('build/linux'), lease: ID });
+    const waiting = call('v3/lock/lock', { name: base64('build'), lease: ID }).catch(() => {});
+    const page = await open('locks?prefix=build');
+    await sees(page, 'waits for build/linux/');
+    assert.equal(await page.getByText('holder', { exact: true }).count(), 1);
+    await inspect(page, 'nested-locks');
+    await call('v3/lease/revoke', { ID });
+    await waiting;
+  },
+
+  async 'queues with slashes in their names have their own jobs, and conditions are checked'() {
+    const run = (...words) => once(quorate('queue', ...words), 'exit');
+    for (const name of ['team/mail', 'team/mail', 'team/mail/jobs']) await run('push', name, 'job');
+    await run('condition', 'team/mail', '--exists', 'go');
+    await run('condition', 'team/mail/jobs', '--jobs', '2');
+    const page = await open('queues');
+    await sees(page, '2 jobs, 0 claimed. Consumers wait until go exists.');
+    await sees(page, '1 job, 0 claimed. Consumers wait until the queue has 2 jobs or more.');
+    assert.deepEqual(await page.locator('h2').allInnerTexts(), ['mail', 'team/mail', 'team/mail/jobs']);
+    await put('go', '');
+    await sees(page, 'The condition is met: go exists.');
+    await inspect(page, 'nested-queues');
+    await remove('queues/team/');
   },
 
   async 'a lease is revoked after a confirmation that names its keys'() {

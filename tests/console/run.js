@@ -3,17 +3,34 @@
 
 import { claims as access } from './access.js';
 import { browser, closePages } from './browser.js';
+import { claims as changes } from './changes.js';
 import { claims as charts } from './charts.js';
 import { claims as faults } from './faults.js';
 import { claims as figures } from './figures.js';
+import { claims as imports } from './imports.js';
 import { claims as incident } from './incident.js';
 import { claims as keys } from './keys.js';
 import { settings, stopCommands } from './members.js';
 import { claims as pages } from './pages.js';
+import { claims as restarts } from './restarts.js';
+import { claims as secured } from './secured.js';
 
-const claims = settings.incident
-  ? incident
-  : { ...pages, ...keys, ...figures, ...charts, ...faults, ...access };
+const claims = {
+  all: {
+    ...pages,
+    ...keys,
+    ...changes,
+    ...imports,
+    ...figures,
+    ...charts,
+    ...faults,
+    ...restarts,
+    ...access,
+  },
+  secured: { ...secured, ...keys, ...changes, ...imports, ...restarts },
+  firefox: imports,
+  incident,
+}[settings.suite];
 let [passed, failed] = [0, 0];
 for (const [claim, check] of Object.entries(claims)) {
   const errors = [];

@@ -2,6 +2,7 @@
 
 use super::{assert_invalid, compaction::write_history, single, start};
 use alarm_request::AlarmAction;
+use aws_lc_rs::digest::{self, SHA256};
 use downgrade_request::DowngradeAction;
 use futures::TryStreamExt as _;
 use harness::{
@@ -13,7 +14,6 @@ use quorate_web::proto::health::{
     HealthCheckRequest, HealthListRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
 use regex::Regex;
-use ring::digest::{self, SHA256};
 use std::fs;
 
 const FULL: &str = "etcdserver: mvcc: database space exceeded";
@@ -192,6 +192,8 @@ async fn defragmentation_does_not_block_requests() -> Result<()> {
         anyhow::Ok(has_overlapped && (!cluster.is_quorate() || is_running()?))
     };
     for _ in 0..ROUNDS_MAX {
+        // Without garbage, a defragmentation ends at once.
+        cluster.compact(cluster.set("a", "").await?).await?;
         let mut maintenance = cluster.maintenance();
         let defragmentation = tokio::spawn(async move { maintenance.defragment(DefragmentRequest {}).await });
         let mut has_overlapped = false;

@@ -38,6 +38,8 @@ async fn used_cluster() -> Result<Cluster> {
         let has_pinged =
             async || Ok(shapes(&cluster)?.contains_key("etcd_network_peer_round_trip_time_seconds"));
         eventually("a round trip is measured", has_pinged).await?;
+        let has_judged = async || Ok(shapes(&cluster)?.contains_key("quorate_verdict_finding"));
+        eventually("the verdict has the alarm", has_judged).await?;
     }
     Ok(cluster)
 }
@@ -203,7 +205,7 @@ async fn alert_rules_and_dashboards_find_their_metrics() -> Result<()> {
                 continue;
             }
             if (name.starts_with("quorate_") && !cluster.is_quorate()) || !is_served(name) {
-                known.extend(["limit", "To"]);
+                known.extend(["limit", "To", "kind", "member"]);
                 continue;
             }
             let shape = served.get(name.strip_suffix("_bucket").unwrap_or(name)).context(name)?;

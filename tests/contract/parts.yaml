@@ -264,6 +264,8 @@ metrics:
   snapshot_metrics_report_progress_and_duration:
     [etcd_server_snapshot_apply_in_progress_total, etcd_network_snapshot_send_total_duration_seconds,
      etcd_network_snapshot_receive_total_duration_seconds]
+  prometheus_answers_each_query_of_the_dashboard_and_of_the_alerts:
+    [quorate_verdict_level, quorate_verdict_finding, quorate_verdict_upgrade_open]
   metrics_count_refused_requests_by_limit: [quorate_requests_refused_total]
   a_client_that_floods_a_member_does_not_block_small_puts_of_others: [quorate_requests_delayed_total]
   the_metrics_file_shows_times_and_failures:

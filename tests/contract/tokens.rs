@@ -5,12 +5,12 @@ use super::{
     auth::{INVALID_TOKEN, assert_denied, auth_revision, enable_auth, new_password, role, root_and_alice},
     start,
 };
+use aws_lc_rs::signature::Ed25519KeyPair;
 use base64::{
     Engine as _,
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
 };
 use harness::prelude::*;
-use ring::signature::Ed25519KeyPair;
 use serde_json::json;
 use std::time::{SystemTime, UNIX_EPOCH};
 

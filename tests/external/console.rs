@@ -1,19 +1,19 @@
-//! Uses every page of the web console in Chromium, against three members. The claims are in `tests/console`.
+//! Uses every page of the web console in Chromium, and imports in Firefox. The claims are in `tests/console`.
 //! They ask this test to kill, pause and start members, with lines such as `> kill 2`.
 //!
 //! To save a picture of every page, light and dark, on a desktop and on a phone, name a folder:
 //! `QUORATE_SCREENSHOTS=target/pictures cargo test --test external console`.
 
 use crate::incidents::{self, Incident};
-use harness::prelude::*;
-use serde_json::json;
+use harness::{prelude::*, users};
+use serde_json::{Value, json};
 use std::{path::PathBuf, process::Command};
 
 /// Logins at the last member expire after this time.
 const TOKEN_TTL: &str = "10s";
 
 fn install() -> Result<PathBuf> {
-    // npm would delete the packages while the other test uses them.
+    // npm would delete the packages while another test uses them.
     programs::install(
         "console",
         "cmp -s package-lock.json installed || { npm ci --ignore-scripts; cp package-lock.json installed; }",
@@ -38,6 +38,7 @@ async fn the_first_page_names_the_cause_of_each_incident() -> Result<()> {
 async fn assert_first_page(incident: &Incident) -> Result<()> {
     let settings = json!({
         "members": [incident.cluster.members[incident.asked].client.address],
+        "suite": "incident",
         "incident": { "kind": incident.kind, "words": incident.words, "login": incident.login },
         "screenshots": screenshots(),
     });
@@ -64,18 +65,41 @@ fn every_kind_of_kubernetes_is_decoded_to_its_json() -> Result<()> {
 /// The claims run in one browser and in order, because later ones use the keys and users of earlier ones.
 #[tokio::test]
 async fn every_page_works_in_a_browser() -> Result<()> {
-    let folder = install()?;
-    let mut cluster = Cluster::prepare(Server::Quorate, 3, &["--auto-tls", "--bcrypt-cost", "4"])?;
+    let mut cluster = Cluster::prepare(Server::Quorate, 3, &["--auto-tls", users::FAST_LOGINS])?;
+    cluster.members[2].set("--auth-token", &web_tokens(TOKEN_TTL));
+    let secure = cluster.start_with_tls().await?;
+    check_claims(cluster, json!({ "suite": "all", "secure": secure })).await
+}
+
+#[tokio::test]
+async fn keys_are_read_and_changed_with_tls_and_json_web_tokens() -> Result<()> {
+    let flags = ["--auto-tls", users::FAST_LOGINS, "--auth-token", &web_tokens("1h")];
+    let mut cluster = Cluster::prepare(Server::Quorate, 3, &flags)?;
+    let secure = cluster.start_with_tls().await?;
+    let token = users::enable(&cluster).await?;
+    let settings =
+        json!({ "suite": "secured", "secure": secure, "token": token, "password": users::PASSWORD });
+    check_claims(cluster, settings).await
+}
+
+#[tokio::test]
+async fn imports_work_in_firefox() -> Result<()> {
+    check_claims(Cluster::start(Server::Quorate, 1, &[]).await?, json!({ "suite": "firefox" })).await
+}
+
+fn web_tokens(ttl: &str) -> String {
     let key = programs::workspace().join("web/tests/keys/p256.pem");
-    let tokens = format!("jwt,priv-key={},sign-method=ES256,ttl={TOKEN_TTL}", key.display());
-    cluster.members[2].set("--auth-token", &tokens);
-    let settings = json!({
-        "secure": cluster.start_with_tls().await?,
-        "members": cluster.addresses(),
-        "pids": cluster.members.iter().map(|member| Ok(member.pid()?.as_raw())).collect::<Result<Vec<_>>>()?,
-        "quorate": programs::quorate()?,
-        "screenshots": screenshots(),
-    });
+    format!("jwt,priv-key={},sign-method=ES256,ttl={ttl}", key.display())
+}
+
+/// Runs a suite of `tests/console/run.js`, and carries out its orders.
+async fn check_claims(mut cluster: Cluster, mut settings: Value) -> Result<()> {
+    let folder = install()?;
+    let pids = cluster.members.iter().map(|member| Ok(member.pid()?.as_raw()));
+    settings["pids"] = json!(pids.collect::<Result<Vec<_>>>()?);
+    settings["members"] = json!(cluster.addresses());
+    settings["quorate"] = json!(programs::quorate()?);
+    settings["screenshots"] = json!(screenshots());
     let mut claims = Process::spawn_with_input(
         Command::new("node").args(["run.js", &settings.to_string()]).current_dir(folder),
     )?;

@@ -65,7 +65,8 @@ fn releases() -> PathBuf {
 
 #[tokio::test]
 async fn this_release_opens_the_data_of_earlier_releases() -> Result<()> {
-    let folders = fs::read_dir(releases())?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    let mut folders = fs::read_dir(releases())?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    folders.retain(|folder| folder.is_dir());
     let has_directory = |folder: &Path| Path::new(&archive(folder, "data", false)).exists();
     assert!(folders.iter().any(|folder| has_directory(folder)), "tests/releases has no data directory");
     for folder in &folders {
@@ -76,6 +77,18 @@ async fn this_release_opens_the_data_of_earlier_releases() -> Result<()> {
             restore(folder, encrypted).await.with_context(|| archive(folder, "backup", encrypted))?;
         }
     }
+    Ok(())
+}
+
+/// The archive is the snapshot of 0.1.0-rc.1 after a restore with the default bump, a start, one put and a kill.
+#[tokio::test]
+async fn this_release_opens_a_log_that_skips_revisions_after_a_restore() -> Result<()> {
+    let mut cluster = prepare(false)?;
+    let member = &mut cluster.members[0];
+    unpack(&archive(&releases(), "restored-data", false), &member.data_dir)?;
+    member.start().await?;
+    let read = ask(member, Some(&log_in(member)?), "v3/kv/range", &json!({"key": PROBE}).to_string())?;
+    assert_eq!(read["kvs"][0]["mod_revision"], "6347335036501", "{read}");
     Ok(())
 }
 

@@ -3,7 +3,10 @@
 mod one_member;
 
 use harness::{
+    authority::Authority,
     prelude::*,
+    secured::{prepare_peers, show_to_peers},
+    slow_disk::SlowDisk,
     users::{self, FAST_LOGINS, PASSWORD},
 };
 use serde_json::Value;
@@ -14,25 +17,14 @@ use tokio::{
     process::Command,
 };
 
-/// Delays each `fdatasync` by 400 ms while the file `SLOW_DISK` exists, and blocks it while `HUNG_DISK` exists.
-const DISK: &str = r#"
-#define _GNU_SOURCE
-#include <stdlib.h>
-#include <sys/syscall.h>
-#include <unistd.h>
-
-int fdatasync(int file) {
-    if (!access(getenv("SLOW_DISK"), F_OK)) usleep(400000);
-    while (!access(getenv("HUNG_DISK"), F_OK)) usleep(50000);
-    return syscall(SYS_fdatasync, file);
-}
-"#;
+const SYNC_DELAY: Duration = Duration::from_millis(400);
 const LINK_DELAY: Duration = Duration::from_millis(200);
 const ROOT: Option<(&str, &str)> = Some(("root", PASSWORD));
 
 /// A cluster with a fault, which lasts until the incident is dropped.
 pub struct Incident {
     _load: Option<Load>,
+    disk: Option<SlowDisk>,
     pub cluster: Cluster,
     /// The member that the operator asks.
     pub asked: usize,
@@ -50,10 +42,12 @@ async fn slow_and_hung_disks_are_named_until_they_recover() -> Result<()> {
     incident.assert_status().await?;
     incident.assert_charted("m1", "fsync_ms", 400.0).await?;
     incident.assert_charted("m2", "write_ms", 400.0).await?;
-    fs::rename(incident.cluster.path("SLOW_DISK"), incident.cluster.path("HUNG_DISK"))?;
+    let disk = incident.disk.take().context("no disk")?;
+    disk.stall()?;
     incident.words = vec!["Writes are blocked".into(), "an fsync hangs".into()];
     incident.assert_status().await?;
-    fs::remove_file(incident.cluster.path("HUNG_DISK"))?;
+    disk.delay(Duration::ZERO)?;
+    disk.resume()?;
     incident.assert_over().await
 }
 
@@ -79,6 +73,32 @@ async fn a_dead_member_is_named() -> Result<()> {
 #[tokio::test]
 async fn a_lost_majority_is_named_after_a_login() -> Result<()> {
     no_leader().await?.assert_status().await
+}
+
+#[tokio::test]
+async fn untrusted_peer_certificates_are_named_while_open_connections_work() -> Result<()> {
+    let (authority, stranger) = (Authority::new()?, Authority::new()?);
+    let mut cluster = prepare_peers(Server::Quorate, 3, &authority, &[])?;
+    let (shown, untrusted) = (authority.issue("peer")?, stranger.issue("peer")?);
+    cluster.members.iter_mut().for_each(|member| show_to_peers(member, &shown));
+    cluster.start_all().await?;
+    let incident =
+        Incident::new(cluster, None, "new_connections", &["m2 and m3 answer pings", "certificate"]);
+    eventually("each member is connected to both others", async || {
+        let (_, found) = incident.cluster.post("/console/api/cluster", "")?;
+        Ok((0..3).all(|at| found["members"][at]["status"]["connected_peers"][1].is_string()))
+    })
+    .await?;
+    let trusted = [fs::read(&shown.cert)?, fs::read(&shown.key)?];
+    fs::copy(&untrusted.cert, &shown.cert)?;
+    fs::copy(&untrusted.key, &shown.key)?;
+    incident.assert_status().await?;
+    let finding = r#"quorate_verdict_finding{kind="new_connections",level="warning",member="m2"}"#;
+    eventually("the finding is a metric", async || Ok(incident.cluster.metric(finding)? == 1.0)).await?;
+    incident.cluster.set("key", "value").await?;
+    fs::write(&shown.cert, &trusted[0])?;
+    fs::write(&shown.key, &trusted[1])?;
+    incident.assert_over().await
 }
 
 #[tokio::test]
@@ -112,23 +132,13 @@ async fn status_follows_etcd_until_no_member_answers() -> Result<()> {
 /// Both followers have slow disks.
 pub async fn slow_disk() -> Result<Incident> {
     let mut cluster = Cluster::prepare(Server::Quorate, 3, &[])?;
-    let library = cluster.path("disk.so");
-    programs::compile(DISK, &["-shared", "-fPIC"], library.as_ref())?;
-    let mut environment = vec![("LD_PRELOAD".to_owned(), library)];
-    environment.extend(["SLOW_DISK", "HUNG_DISK"].map(|name| (name.to_owned(), cluster.path(name))));
-    for follower in [0, 2] {
-        cluster.members[follower].environment.clone_from(&environment);
-    }
+    let disk = SlowDisk::under(cluster.members.iter_mut().filter(|member| member.name != "m2"))?;
     cluster.start_all().await?;
     cluster.move_leader(1).await?;
-    fs::write(cluster.path("SLOW_DISK"), "")?;
+    disk.delay(SYNC_DELAY)?;
     let load = write(&cluster.members[1].client, 10);
-    Ok(Incident::new(
-        cluster,
-        Some(load),
-        "slow_disk",
-        &["Writes are slow because of the disks of m1 and m3"],
-    ))
+    let words = ["Writes are slow because of the disks of m1 and m3"];
+    Ok(Incident { disk: Some(disk), ..Incident::new(cluster, Some(load), "slow_disk", &words) })
 }
 
 /// A proxy at the peer URL of m3 delays all messages to m3.
@@ -211,7 +221,7 @@ fn write(client: &Client, value_bytes: usize) -> Load {
 impl Incident {
     fn new(cluster: Cluster, load: Option<Load>, kind: &'static str, words: &[&str]) -> Self {
         let words = words.iter().map(ToString::to_string).collect();
-        Self { _load: load, cluster, asked: 0, login: None, kind, words }
+        Self { _load: load, disk: None, cluster, asked: 0, login: None, kind, words }
     }
 
     /// Waits until `quorate status` names the cause.

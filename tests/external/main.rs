@@ -4,6 +4,7 @@
 mod backup;
 mod clients;
 mod compare;
+mod config_files;
 mod console;
 mod control_plane;
 mod damage;
@@ -19,6 +20,8 @@ mod launchers;
 mod mixed_load;
 mod operators;
 mod partitions;
+mod prometheus;
+mod recipes;
 mod recovery;
 mod switch;
 mod tls;

@@ -104,7 +104,7 @@ async fn a_secured_cluster_is_monitored_backed_up_and_recovered() -> Result<()> 
         assert_contains(&format!("{:#}", refused.expect_err("a majority runs")), &["majority-alive"]);
     }
     site.cluster.kill_all()?;
-    site.run("recover m1 --yes")?;
+    site.run("recover m1 --yes --bump-revision=0")?;
     site.cluster.members[0].start().await?;
     assert_eq!(content::read(&site.cluster.login("root", PASSWORD).await?).await?, site.expected);
     Ok(())

@@ -4,6 +4,7 @@
 mod abuse;
 mod clients;
 mod rotation;
+mod same_certificates;
 mod tools;
 
 use harness::prelude::*;

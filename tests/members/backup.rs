@@ -155,7 +155,8 @@ async fn a_single_backup_takes_no_data_from_a_member_without_a_quorum() -> Resul
     cluster.members[1..].iter_mut().try_for_each(|member| member.kill())?;
     let once = ["--endpoints", &cluster.address, "backup", "--once", "--to", &cluster.path("backup")];
     assert_contains(&programs::run_quorate(&once).expect_err("no quorum").to_string(), &["leader"]);
-    assert!(Backup::new(cluster.path("backup")).status()?.is_empty());
+    let status = Backup::new(cluster.path("backup")).status();
+    assert_contains(&status.expect_err("nothing was saved").to_string(), &["has no backup"]);
     Ok(())
 }
 
@@ -175,13 +176,15 @@ async fn recover_counts_members_that_reject_it_as_running() -> Result<()> {
 
 #[tokio::test]
 async fn a_cluster_of_one_gets_the_bump_of_its_revision() -> Result<()> {
+    /// Above the revisions that follow from the clock.
+    const BUMP: i64 = 1 << 55;
     let mut cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
     let member = &mut cluster.members[0];
     member
         .arguments
-        .extend(["--force-new-cluster", "--force-new-cluster-bump-amount=1000"].map(String::from));
+        .extend(["--force-new-cluster".into(), format!("--force-new-cluster-bump-amount={BUMP}")]);
     member.restart().await?;
-    assert_eq!(member.client.revision().await?, 1_001);
+    assert!(member.client.revision().await? > BUMP);
     Ok(())
 }
 

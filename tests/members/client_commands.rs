@@ -5,10 +5,11 @@ mod etcdctl;
 mod lock;
 mod message;
 mod queue;
+mod service;
 mod shell;
 mod top;
 
-use harness::{prelude::*, wait::assert_within};
+use harness::{prelude::*, users, wait::assert_within};
 use quorate_web::proto::authpb::{Permission, permission::Type};
 use shell::{Shell, TTL_S, start, wait_for_watches};
 
@@ -74,10 +75,10 @@ async fn auth_apply_writes_only_the_differences() -> Result<()> {
         write("users.yaml", &format!("users: {{{users}}}\nroles: {{web: {{{web}}}, all: {{'': write}}}}"))?;
         start("auth apply users.yaml --user root:secret")
     };
-    write("root", "secret\n")?;
+    write("root", "secret\nother\n")?;
     write("ann", "old")?;
-    apply("web", "")?.wait_failure(&["line break"]).await?;
-    write("root", "secret")?;
+    apply("web", "")?.wait_failure(&["several lines"]).await?;
+    write("root", "secret\n")?;
     apply("wbe", "")?.wait_failure(&["users.yaml", "unknown role wbe"]).await?;
     assert_eq!(start("role list")?.wait_success().await?, "");
 
@@ -162,6 +163,32 @@ async fn commands_with_name_and_password_follow_the_permissions_of_the_user() ->
     subscriber.wait_success().await?;
     assert_eq!(shell.read("desk"), "heard\n");
     Ok(())
+}
+
+#[tokio::test]
+async fn a_team_uses_all_recipes_inside_the_prefix_of_its_role() -> Result<()> {
+    let cluster = Cluster::start(Server::Quorate, 1, &[users::FAST_LOGINS]).await?;
+    let shell = Shell::new(&cluster);
+    users::add_role(&cluster, "team", users::Access::Readwrite, "team/", "team0").await?;
+    users::add(&cluster, "ann", &["team"]).await?;
+    users::enable(&cluster).await?;
+    let login = format!("--user ann:{}", users::PASSWORD);
+    let team = format!("{login} --prefix team/");
+    shell.spawn(&format!("queue push mail x {login}"))?.wait_failure(&["permission denied"]).await?;
+    let mut subscriber = shell.subscribe("news", &format!("{team} --count 1")).await?;
+    let _instance = shell.spawn(&format!("service register web 10.0.0.1:80 {team}"))?;
+    for line in
+        ["publish news x", "queue push mail x", "queue pop mail", "barrier hold a", "barrier release a"]
+    {
+        shell.run(&format!("{line} {team}")).await?;
+    }
+    for name in ["lock a", "elect a b"] {
+        let key = shell.run(&format!("{name} {team} -- printenv ETCD_LOCK_KEY")).await?;
+        assert!(key.starts_with("team/a/"), "{key}");
+    }
+    let is_listed = async || Ok(shell.run(&format!("service list web {team}")).await?.contains("10.0.0.1"));
+    eventually("the instance is listed", is_listed).await?;
+    subscriber.wait_success().await.map(drop)
 }
 
 /// Enables authentication on all members. The user `clerk` may use only messages.

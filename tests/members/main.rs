@@ -1,5 +1,6 @@
 //! Tests with real members that need nothing but Rust and a C compiler. `cargo test` runs them.
 
+mod access;
 mod auto_join;
 mod backup;
 mod bundle;
@@ -11,7 +12,9 @@ mod encryption;
 mod hostile;
 mod leader_changes;
 mod logs;
+mod member_certificates;
 mod secured;
+mod start;
 mod users_file;
 
 /// The server on which the claims of the contract are checked.

@@ -2,7 +2,10 @@
 
 mod continuous;
 mod damage;
+mod earlier;
 mod lineages;
+mod places;
+mod prefix;
 
 use harness::{
     backup::{restore, save},

@@ -10,3 +10,4 @@ mod impostors;
 mod index_memory;
 mod large_data;
 mod members;
+mod request_memory;

@@ -3,6 +3,11 @@
 //! The year consists of equal *seasons*. A season begins with the rare events: a leader change, a snapshot
 //! for a learner, and backups. Then come many *rounds*, each with writes and a compaction. Between them,
 //! clients and leases come and go. The amount of live data stays the same.
+//!
+//! Disk and memory are sawtooths, so the test compares *levels*: the mean of the middle half of the samples, for each
+//! third of the year. The disk includes deleted files that are still open. The cost of a put is the CPU time of the
+//! members divided by that of the client, which cancels the changing speed of a shared machine. The short form finds
+//! only fast leaks. The long form (`QUORATE_LONG=1`) has 20,160 compactions, and needs a release build.
 
 use futures::future::try_join_all;
 use harness::{message::op, prelude::*, random::Random, seed, statistics::interquartile_mean, usage::Usage};

@@ -170,7 +170,17 @@ impl Rack {
         match cut {
             Cut::After(time) => sleep(time).await,
             Cut::Late => {
-                history.progress(WRITES).await?;
+                history.progress(WRITES / 3).await?;
+                // With a v2 key in the journal, a defragmentation writes and deletes tables. No history has that key.
+                let client = &members[0].client;
+                let url = format!("http://{}/v2/keys/key?value=1", client.address);
+                eventually("a v2 key is written", async || {
+                    Ok(client.agent.put(&url).send_empty()?.status().is_success())
+                })
+                .await?;
+                history.progress(WRITES / 3).await?;
+                client.maintenance().defragment(DefragmentRequest {}).await?;
+                history.progress(WRITES / 3).await?;
                 sleep(Duration::from_secs(sized(0, 7))).await;
             }
             Cut::AfterFailure(sync) => {

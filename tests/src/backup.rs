@@ -28,12 +28,20 @@ fn member_flags(member: &Member) -> Vec<String> {
     options.into_iter().chain(["--encryption-key-file"]).filter_map(flag).collect()
 }
 
-/// The command by which `quorate` or `etcdutl` restores a snapshot into the data directory of a member.
-pub fn restore_command(program: &Path, snapshot: &str, member: &Member) -> Command {
+/// The command by which `quorate` or `etcdutl` restores a snapshot into the data directory of a member. It
+/// has the default flags, so Quorate skips revisions.
+pub fn skipping_restore(program: &Path, snapshot: &str, member: &Member) -> Command {
     // Only Quorate can encrypt.
     let is_known = |flag: &String| !(program.ends_with("etcdutl") && flag.starts_with("--encryption"));
     let mut command = Command::new(program);
     command.args(["snapshot", "restore", snapshot]).args(member_flags(member).into_iter().filter(is_known));
+    command
+}
+
+/// As [`skipping_restore`], but keeps the revision and its history, so that a test can compare them.
+pub fn restore_command(program: &Path, snapshot: &str, member: &Member) -> Command {
+    let mut command = skipping_restore(program, snapshot, member);
+    command.arg("--bump-revision=0");
     command
 }
 
@@ -92,7 +100,8 @@ impl Backup {
         let mut command = self.quorate()?;
         command.args(["--endpoints", &source.address, "--patience=5", "backup", "--to", &self.directory]);
         command.arg(format!("--metrics-file={}.prom", self.directory));
-        self.process = Process::spawn(command.arg("--sync-interval=100ms").args(&self.key_flag).args(flags))?;
+        command.arg(self.key_flag.as_deref().unwrap_or("--unencrypted"));
+        self.process = Process::spawn(command.arg("--sync-interval=100ms").args(flags))?;
         Ok(())
     }
 

@@ -9,12 +9,12 @@ use crate::{
     programs,
     wait::eventually,
 };
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use futures::future::{join_all, try_join_all};
 use quorate_web::proto::etcdserverpb::{
     MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest, MoveLeaderRequest,
 };
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use std::{
     ops::Deref,
     path::{Path, PathBuf},
@@ -162,7 +162,11 @@ impl Cluster {
     pub fn encrypt(&mut self) -> Result<()> {
         let keys = self.path("master-keys");
         std::fs::write(&keys, MASTER_KEY_LINE)?;
-        self.members.iter_mut().for_each(|member| member.set("--encryption-key-file", &keys));
+        for member in &mut self.members {
+            member.set("--encryption-key-file", &keys);
+            // Some tests start on the files of etcdutl. Earlier releases would reject the flag.
+            member.environment.push(("ETCD_KEEP_PLAIN_ETCD_FILES".into(), "true".into()));
+        }
         Ok(())
     }
 
@@ -248,6 +252,16 @@ impl Cluster {
             Ok(newest.and_then(|(_, leads, index)| leads.then_some(index)))
         })
         .await
+    }
+
+    /// The highest term of the running members. Fails if one has ended by itself.
+    pub async fn term(&self) -> Result<u64> {
+        let mut term = 0;
+        for (_, member) in self.running() {
+            ensure!(!member.has_ended()?, "{} has ended; {}", member.name, member.last_lines());
+            term = term.max(member.client.status().await?.raft_term);
+        }
+        Ok(term)
     }
 
     /// Indexes of the leader and of a running follower.

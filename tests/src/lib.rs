@@ -27,6 +27,7 @@ pub mod programs;
 pub mod random;
 pub mod secured;
 pub mod shadow;
+pub mod slow_disk;
 pub mod statistics;
 pub mod usage;
 pub mod users;

@@ -5,8 +5,10 @@
 //! operation.
 
 pub mod connection;
+mod leases;
 mod writer;
 
+pub use leases::RenewedLeases;
 pub use writer::{Writer, fill, numbered_put, padded, text_value, value};
 
 use crate::{

@@ -37,7 +37,7 @@ impl MemoryLimit {
                 )
             })?;
         let enter = format!(r#"echo $$ > {folder}/cgroup.procs && exec "$0" "$@""#);
-        member.wrapper = vec!["/bin/sh".into(), "-c".into(), enter];
+        member.wrapper.extend(["/bin/sh".into(), "-c".into(), enter]);
         Ok(limit)
     }
 }

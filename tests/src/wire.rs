@@ -1,10 +1,15 @@
 //! One direction of a simulated link, for proxies that delay the data of TCP connections.
 
-use std::{io, time::Duration};
+use crate::{
+    load::{Load, Pace},
+    member::Member,
+    ports::free_address,
+};
+use std::{io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{
-        TcpStream,
+        TcpListener, TcpStream,
         tcp::{ReadHalf, WriteHalf},
     },
     sync::{mpsc, watch},
@@ -76,6 +81,25 @@ impl Wire {
         sleep_until(has_room).await;
         Some(arrives)
     }
+}
+
+/// Puts a proxy at the peer address of a member that has not started yet, until the result is dropped. For each
+/// connection, `wires` returns the wire to the member and the wire back.
+pub fn proxy(
+    member: &mut Member,
+    wires: impl Fn() -> (Arc<Wire>, Arc<Wire>) + Send + 'static,
+) -> anyhow::Result<Load> {
+    let (outer, inner) = (member.peer.clone(), free_address()?);
+    member.set("--listen-peer-urls", &format!("http://{inner}"));
+    Ok(Load::start(Pace::Clients(1, Duration::ZERO), async move |_, _| {
+        let listener = TcpListener::bind(&outer).await?;
+        loop {
+            let (mut from, _) = listener.accept().await?;
+            let Ok(mut to) = TcpStream::connect(&inner).await else { continue };
+            let (forth, back) = wires();
+            tokio::spawn(async move { connect(&mut from, &mut to, &forth, &back).await });
+        }
+    }))
 }
 
 /// Forwards data between two connections until both directions have ended.

@@ -2,6 +2,8 @@
 // the browser adds it to no request of another site.
 
 const TOKEN = 'quorate-token';
+/** The time of the last logout in any tab. Each tab also keeps the one that it saw at its login. */
+const LOGOUT = 'quorate-logout';
 /** A request fails after this time. Members answer within 7 s, also without a leader. */
 const TIMEOUT_MS = 30_000;
 /** The session needs no other member. Its timeout ends the last verdict of a member that hangs. */
@@ -22,7 +24,26 @@ export const login = { ask: (/** @type {string} */ _reason) => Promise.resolve()
 export function setToken(token) {
   if (token) sessionStorage.setItem(TOKEN, token);
   else sessionStorage.removeItem(TOKEN);
+  sessionStorage.setItem(LOGOUT, localStorage.getItem(LOGOUT) ?? '');
 }
+
+/** A tab that the browser had put to sleep has missed the event of a logout, so each request checks again. */
+function currentToken() {
+  if (sessionStorage.getItem(LOGOUT) !== (localStorage.getItem(LOGOUT) ?? '')) setToken(null);
+  return sessionStorage.getItem(TOKEN);
+}
+
+/** Logs out all tabs that show this member. */
+export function logOut() {
+  localStorage.setItem(LOGOUT, `${Date.now()}`);
+  // The browser tells only the other tabs.
+  dispatchEvent(new StorageEvent('storage', { key: LOGOUT }));
+}
+
+/** @param {() => void} forget Called after a logout in any tab. */
+export const onLogOut = (forget) => addEventListener('storage', ({ key }) => key === LOGOUT && forget());
+
+onLogOut(() => setToken(null));
 
 /** The reason to log in again, if there is one. @param {string} path @param {ApiError} error */
 function loginReason(path, { status, message }) {
@@ -81,7 +102,7 @@ export async function requestToken(name, password) {
 export async function open(path, body, signal, hasTimeout = true) {
   const limit = path.endsWith('/session') ? SESSION_TIMEOUT_MS : TIMEOUT_MS;
   for (;;) {
-    const token = sessionStorage.getItem(TOKEN);
+    const token = currentToken();
     try {
       return await send(path, {
         method: 'POST',
@@ -92,7 +113,7 @@ export async function open(path, body, signal, hasTimeout = true) {
     } catch (error) {
       const reason = error instanceof ApiError && loginReason(path, error);
       if (!reason) throw error;
-      if (token === sessionStorage.getItem(TOKEN)) await login.ask(reason);
+      if (token === currentToken()) await login.ask(reason);
     }
   }
 }
@@ -121,14 +142,19 @@ export const isUnchanged = (key, revision) => ({
   mod_revision: revision,
 });
 
-/** @param {unknown} error @returns {{title: string, next: string, isDenied?: boolean}} */
+/**
+ * @param {unknown} error
+ * @returns {{title: string, next: string, isDenied?: boolean, isUncertain?: boolean}} `isUncertain`: the
+ *   request may have had its effect.
+ */
 export function explain(error) {
   const message = error instanceof Error ? error.message : `${error}`;
   if (!(error instanceof ApiError)) return { title: 'This did not work', next: message };
   if (error.status === 0) {
     return {
       title: 'This member does not answer',
-      next: 'If you were saving a change, it may have been made. Check this once the member is back.',
+      next: 'Try again once the member is back.',
+      isUncertain: true,
     };
   }
   if (message.endsWith('permission denied')) {
@@ -138,13 +164,13 @@ export function explain(error) {
   if (/timed out|leader changed|deadline exceeded/.test(message)) {
     return {
       title: 'The cluster did not confirm the request in time',
-      next:
-        'The leader may have changed. ' +
-        'A change may or may not have been made: check before you repeat it.',
+      next: 'The cluster may have no leader, or a new one.',
+      isUncertain: true,
     };
   }
   if (message.endsWith('no leader')) {
-    const next = 'Nothing was changed. Try again when a majority of the members is running and connected.';
+    const next =
+      'The request was rejected. Try again when a majority of the members is running and connected.';
     return { title: 'The cluster has no leader', next };
   }
   if (message.endsWith('has been compacted')) {

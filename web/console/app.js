@@ -1,8 +1,8 @@
 // The frame of the console: navigation, the login, and the state of the member that serves the page.
 
-import { ApiError, login, post, requestToken, setToken } from './api.js';
+import { ApiError, login, logOut, onLogOut, post, requestToken, setToken } from './api.js';
 import { fill, h, update } from './dom.js';
-import { link, memberName } from './format.js';
+import { link, memberName, printableName } from './format.js';
 import { cluster } from './pages/cluster.js';
 import { events } from './pages/events.js';
 import { key } from './pages/key.js';
@@ -15,7 +15,7 @@ import { top } from './pages/top.js';
 import { users } from './pages/users.js';
 import { v2 } from './pages/v2.js';
 import { watch } from './pages/watch.js';
-import { ask, button, callout, field, heading, input, logOut, muted, problem } from './widgets.js';
+import { ask, button, callout, field, heading, input, muted, problem } from './widgets.js';
 
 const REFRESH_MS = 3000;
 /** The pages that a login without a leader opens. */
@@ -45,6 +45,7 @@ const find = (/** @type {string} */ selector) =>
 /** @type {Session | undefined} */ let session;
 /** @type {AbortController | undefined} */ let visit;
 /** @type {Promise<void> | undefined} */ let loggingIn;
+/** @type {Page['kept']} */ let kept = {};
 
 login.ask = (reason) =>
   (loggingIn ??= logIn(reason).finally(() => {
@@ -61,7 +62,15 @@ async function logIn(reason) {
   });
   const act = async () => setToken(await requestToken(name.value, password.value));
   const body = [h('p', {}, reason), field('User', name), field('Password', password)];
-  await ask({ title: 'Log in', body, confirm: 'Log in', act, isRequired: true });
+  // The login belongs to no page.
+  await ask(new AbortController(), {
+    title: 'Log in',
+    body,
+    confirm: 'Log in',
+    act,
+    isReadOnly: true,
+    isRequired: true,
+  });
 }
 
 /**
@@ -104,7 +113,10 @@ function locked({ session }) {
     ? 'Without a leader, this member could not confirm your permissions. Log in again once there is one.'
     : 'This member has restarted, and must catch up with a leader first.';
   const cause = h('a', { class: 'button', href: link('cluster') }, 'Show the cluster');
-  const actions = h('div', { class: 'actions' }, cause, session.user && button('Log in again', logOut));
+  const again = button('Log in again', () =>
+    login.ask('This page needs a login that a leader has confirmed.'),
+  );
+  const actions = h('div', { class: 'actions' }, cause, session.user && again);
   return [heading('Not available', null), callout('warn', 'This page needs a leader', reason, actions)];
 }
 
@@ -134,13 +146,19 @@ function route(movesFocus = true) {
       signal,
       session,
       params: new URLSearchParams(query),
-      reload: () => route(),
+      kept,
+      reload: () => signal.aborted || navigate(),
       load: (render) => loader(render, signal, false),
       live: (render) => loader(render, signal, true),
     }),
   );
   find('#menu').ariaExpanded = 'false';
   if (movesFocus) root.querySelector('h1')?.focus();
+}
+
+function navigate() {
+  kept = {};
+  route();
 }
 
 /** Links to the consoles of the other members. @param {Session} session */
@@ -157,12 +175,14 @@ function otherMembers({ members, member }) {
 
 /** @param {Session} next */
 function showSession(next) {
-  const isNewUser = session?.user !== next.user || session?.is_diagnosis_only !== next.is_diagnosis_only;
+  const isNewUser = session?.user !== next.user;
+  const hasOtherPages = session?.is_diagnosis_only !== next.is_diagnosis_only;
+  if (isNewUser) kept = {};
   // Pages keep this object, so they see new members.
   session = Object.assign(session ?? next, next);
   update(find('#session'), [
     h('span', {}, muted('Member '), memberName(session, session.member)),
-    session.user && [h('span', {}, muted('User '), session.user), button('Log out', logOut)],
+    session.user && [h('span', {}, muted('User '), printableName(session.user)), button('Log out', logOut)],
   ]);
   update(
     find('#banner'),
@@ -175,7 +195,7 @@ function showSession(next) {
         otherMembers(session),
       ),
   );
-  if (isNewUser) route(false);
+  if (isNewUser || hasOtherPages) route(false);
 }
 
 async function refreshSession() {
@@ -202,5 +222,12 @@ async function refreshSession() {
 find('#menu').onclick = () => {
   find('#menu').ariaExpanded = `${find('#menu').ariaExpanded === 'false'}`;
 };
-addEventListener('hashchange', () => route());
+addEventListener('hashchange', navigate);
+onLogOut(() => {
+  // With a draft, the browser asks before the reload, and the user may decline.
+  visit?.abort();
+  session = undefined;
+  ['#page', '#session'].forEach((part) => fill(find(part)));
+  location.reload();
+});
 repeat(refreshSession);

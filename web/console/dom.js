@@ -19,7 +19,7 @@ export function h(tag, attributes = {}, ...children) {
     else if (value !== false && value !== undefined)
       element.setAttribute(name, value === true ? '' : `${value}`);
   }
-  element.append(...nodes(children));
+  fill(element, children);
   return /** @type {any} */ (element);
 }
 
@@ -32,7 +32,10 @@ export function nodes(content) {
 
 /** @param {Element} element @param {Content[]} content */
 export function fill(element, ...content) {
-  element.replaceChildren(...nodes(content));
+  const children = nodes(content);
+  element.replaceChildren();
+  // One call with a hundred thousand arguments would overflow the stack.
+  for (const child of children) element.append(child);
 }
 
 /**

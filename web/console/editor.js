@@ -8,16 +8,31 @@ import { fromText, hexByte, number, printable, toText } from './format.js';
 import { reveal } from './reveal.js';
 import { ask, attempt, button, callout, code, field, notify } from './widgets.js';
 
+/**
+ * Edits that are neither saved nor discarded, each with the state of the key from which it began. They are kept
+ * only in memory, because values may be secrets.
+ * @type {Map<string, {text: string, stored: KeyValue | undefined}>}
+ */
+const drafts = new Map();
+addEventListener('beforeunload', (event) => drafts.size > 0 && event.preventDefault());
+
+/** @param {Page} page @param {Bytes} key */
+const draftName = ({ session }, key) => JSON.stringify([session.user, key]);
+
+/** @param {Page} page @param {Bytes} key */
+export const draftOf = (page, key) => drafts.get(draftName(page, key));
+
 /** `null` if the key does not exist. @param {KeyValue | undefined} stored */
 export const valueOf = (stored) => (stored ? atob(stored.value ?? '') : null);
 
 /**
  * Asks for a confirmation, and writes the key. A key that exists keeps its lease.
+ * @param {Page} page
  * @param {{key: Bytes, stored: KeyValue | undefined, value: Bytes | null, hadLease?: boolean, title: string,
  *   confirm: string}} change A value of `null` deletes the key. `hadLease`: whether a restored value had one.
  * @returns {Promise<boolean>} Whether the key was changed.
  */
-export async function change({ key, stored, value, hadLease, title, confirm }) {
+export async function change(page, { key, stored, value, hadLease, title, confirm }) {
   hadLease ||= Boolean(stored?.lease);
   const name = btoa(key);
   /** @type {Content} */
@@ -49,7 +64,7 @@ export async function change({ key, stored, value, hadLease, title, confirm }) {
       );
     const body = [h('p', {}, code(printable(key))), forever, conflict, diff(valueOf(stored), value)];
     const isDangerous = value === null || Boolean(conflict || forever);
-    await ask({ title, body, confirm, act, isDangerous, isWide: true });
+    await ask(page, { title, body, confirm, act, isDangerous, isWide: true });
     if (!done) return false;
     if (done.succeeded) {
       notify(`${value === null ? 'Deleted' : 'Saved'} at revision ${number(done.header.revision)}.`);
@@ -83,25 +98,41 @@ function parseHex(text) {
 }
 
 /**
+ * Continues the draft if there is one. Saving it then shows the changes of other clients as a conflict.
+ * @param {Page} page
  * @param {Bytes} key
- * @param {KeyValue | undefined} stored
+ * @param {KeyValue | undefined} newest
  * @param {() => void} close Called after the user has saved or cancelled.
  */
-export function editor(key, stored, close) {
+export function editor(page, key, newest, close) {
+  const [name, draft] = [draftName(page, key), draftOf(page, key)];
+  const stored = draft ? draft.stored : newest;
   const before = valueOf(stored) ?? '';
   // A text field would turn carriage returns into newlines.
   const text = before.includes('\r') ? null : toText(before);
+  const original =
+    text ?? before.replace(/[^]/g, (byte, at) => hexByte(byte) + (at % 16 === 15 ? '\n' : ' '));
   const area = h('textarea', { class: 'mono', rows: 14, spellcheck: 'false', autocapitalize: 'off' });
-  area.value = text ?? before.replace(/[^]/g, (byte, at) => hexByte(byte) + (at % 16 === 15 ? '\n' : ' '));
-  const review = attempt(async () => {
+  area.value = draft?.text ?? original;
+  area.oninput = () =>
+    area.value === original ? drafts.delete(name) : drafts.set(name, { text: area.value, stored });
+  const remind = () =>
+    drafts.has(name) && notify(`Your draft of ${printable(key)} is not saved. This tab keeps it.`);
+  page.signal.addEventListener('abort', remind);
+  const end = () => {
+    drafts.delete(name);
+    close();
+  };
+  const review = attempt(page, async () => {
     const value = text === null ? parseHex(area.value) : fromText(area.value);
-    if (await change({ key, stored, value, title: 'Save this change?', confirm: 'Save' })) close();
+    if (await change(page, { key, stored, value, title: 'Save this change?', confirm: 'Save' })) end();
   });
   setTimeout(() => area.focus());
   return h(
     'div',
     { class: 'stack' },
+    draft && h('h2', {}, 'Your unsaved draft'),
     reveal([before], () => field(text === null ? 'Value in hexadecimal' : 'Value', area)),
-    h('div', { class: 'actions' }, button('Review and save', review, 'primary'), button('Discard', close)),
+    h('div', { class: 'actions' }, button('Review and save', review, 'primary'), button('Discard', end)),
   );
 }

@@ -42,15 +42,30 @@ export function toText(bytes) {
 /** @param {string} character */
 export const hexByte = (character) => character.charCodeAt(0).toString(16).padStart(2, '0');
 
+/** @param {Bytes} bytes */
+const escape = (bytes) => bytes.replace(/[^]/g, (byte) => `\\x${hexByte(byte)}`);
+
+/** Bytes on one line, with `\xNN` for those that are not text. @param {Bytes} bytes */
+function escaped(bytes) {
+  const line = bytes.replace(/\\(?=x[0-9a-f]{2})|[\0-\x1f\x7f]/g, escape);
+  return toText(line) ?? line.replace(/[\x80-\xff]/g, escape);
+}
+
 /**
- * Bytes on one line, with `\xNN` for those that are not text. `parseKey` is the inverse.
+ * A name that looks unlike any other: characters that a reader could not see are escaped, too. `parseKey` is
+ * the inverse.
  * @param {Bytes} bytes
  */
 export function printable(bytes) {
-  const escape = (/** @type {string} */ character) => `\\x${hexByte(character)}`;
-  const escaped = bytes.replace(/\\(?=x[0-9a-f]{2})|[\0-\x1f\x7f]/g, escape);
-  return toText(escaped) ?? escaped.replace(/[\x80-\xff]/g, escape);
+  const unseen = /^ | $| (?= )|(?<= ) |(?! )[\p{Z}\p{Cc}\p{Default_Ignorable_Code_Point}]/gu;
+  const escapeText = (/** @type {string} */ text) => escape(fromText(text));
+  const text = escaped(bytes).replace(unseen, escapeText);
+  // A letter and a separate accent look like the accented letter.
+  return text === text.normalize() ? text : text.replace(/\p{M}/gu, escapeText);
 }
+
+/** As `printable`, for a name that is text. @param {string} name */
+export const printableName = (name) => printable(fromText(name));
 
 /** @param {string | null} text @returns {Bytes} */
 export function parseKey(text) {
@@ -62,7 +77,7 @@ export function parseKey(text) {
 /** A part of a value, on one line. Characters that its ends cut in half are left out. @param {Bytes} bytes */
 export function excerpt(bytes) {
   const cut = /^[\x80-\xbf]+|([\xc0-\xff]|[\xe0-\xff][\x80-\xbf]|[\xf0-\xff][\x80-\xbf]{2})$/g;
-  return printable(bytes.replace(cut, '').replace(/[ \t\r\n]+/g, ' '));
+  return escaped(bytes.replace(cut, '').replace(/[ \t\r\n]+/g, ' '));
 }
 
 /** The start of a value, on one line. @param {Bytes} bytes */

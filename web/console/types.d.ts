@@ -29,6 +29,7 @@ interface MemberStatus {
   uptime_ms: number;
   term: number;
   leader: string | null;
+  leader_priority: number;
   applied_index: number;
   db_bytes: number;
   quota_bytes: number;
@@ -106,6 +107,8 @@ interface MemberEvent {
   term: number;
   leader: string | null;
   member: string;
+  is_handover: boolean;
+  silent_ms: number;
   is_learner: boolean;
   alarm: string;
   took_ms: number;
@@ -136,8 +139,10 @@ interface PastChild {
   is_folder: boolean;
   keys: number;
   bytes: number;
-  oldest: Moment;
-  newest: Moment;
+}
+interface Deletion extends Moment {
+  keys: number;
+  common: string;
 }
 interface Match {
   key: string;
@@ -258,6 +263,12 @@ interface Responses {
     children: PastChild[];
     next: string | null;
   };
+  'console/api/deletions': {
+    compact_revision: number;
+    is_complete: boolean;
+    deletions: Deletion[];
+    next: string | null;
+  };
   'console/api/history': { compact_revision: number; changes: Change[]; next: number | null };
   'console/api/search': { revision: number; matches: Match[]; remaining: number; cursor: string | null };
   'console/api/leases': { leases: Lease[]; next: string | null };
@@ -303,6 +314,8 @@ interface Page {
   load(render: () => Promise<Content>): HTMLElement;
   /** As `load`, and again at intervals while the page is visible. */
   live(render: () => Promise<Content>): HTMLElement;
-  /** Visits the page again. */
+  /** Survives while a member without a leader withholds the page. */
+  kept: { watch?: import('./pages/watch.js').Progress };
+  /** Visits the page again, unless the user has left it. */
   reload(): void;
 }

@@ -1,12 +1,14 @@
 // The parts that pages are made of.
 
-import { explain, setToken } from './api.js';
+import { explain, logOut } from './api.js';
 import { fill, h } from './dom.js';
-import { link, printable } from './format.js';
+import { link, number, printable } from './format.js';
 
 /** @typedef {'good' | 'warn' | 'bad' | 'accent' | 'muted'} Tone */
 
 const NOTICE_MS = 6000;
+/** Keys that a preview names. */
+export const KEYS_NAMED_MAX = 10;
 
 /** @param {Content} title @param {Content} lead @param {Content[]} actions */
 export function heading(title, lead, ...actions) {
@@ -61,11 +63,6 @@ export const empty = (title, ...reason) =>
 /** @param {Tone} tone @param {Content} title @param {Content[]} text */
 export const callout = (tone, title, ...text) =>
   h('div', { class: `callout ${tone}` }, h('strong', {}, title), h('div', {}, text));
-
-export function logOut() {
-  setToken(null);
-  location.reload();
-}
 
 /** An error with its next step. @param {unknown} error @param {() => unknown} [retry] */
 export function problem(error, retry) {
@@ -137,14 +134,19 @@ export function notify(text) {
 }
 
 /**
- * Shows a dialog until `act` has succeeded or the user has cancelled. An error of `act` is shown in the
- * dialog. Resolves to whether `act` has succeeded.
+ * Shows a dialog until `act` has succeeded, the user has cancelled, or the user has left its page. An error
+ * of `act` is shown in the dialog. Resolves to whether `act` has succeeded.
+ * @param {Pick<Page, 'signal'>} page
  * @param {{title: string, body: Content, confirm?: string, act?: () => unknown, isDangerous?: boolean,
- *   isRequired?: boolean, isWide?: boolean}} options
+ *   isReadOnly?: boolean, isRequired?: boolean, isWide?: boolean}} options `isReadOnly`: `act` changes nothing.
  * @returns {Promise<boolean>}
  */
-export function ask({ title, body, confirm, act, isDangerous, isRequired, isWide }) {
-  const errors = h('div');
+export async function ask(
+  { signal },
+  { title, body, confirm, act, isDangerous, isReadOnly, isRequired, isWide },
+) {
+  if (signal.aborted) return false;
+  const errors = h('div', { class: 'stack' });
   const submit = h('button', { class: isDangerous ? 'danger' : 'primary' }, confirm);
   const cancel = button(confirm ? 'Cancel' : 'Close', () => dialog.close());
   cancel.autofocus = Boolean(isDangerous);
@@ -158,9 +160,15 @@ export function ask({ title, body, confirm, act, isDangerous, isRequired, isWide
       isDone = true;
       dialog.close();
     } catch (error) {
-      fill(errors, problem(error));
+      const isUncertain = !isReadOnly && explain(error).isUncertain;
+      fill(
+        errors,
+        problem(error),
+        isUncertain && callout('warn', 'The change may have been made', 'Check this before you repeat it.'),
+      );
     }
-    submit.disabled = cancel.disabled = isActing = false;
+    cancel.disabled = isActing = false;
+    submit.disabled = signal.aborted;
   };
   const dialog = h(
     'dialog',
@@ -176,18 +184,32 @@ export function ask({ title, body, confirm, act, isDangerous, isRequired, isWide
   document.getElementById('notice')?.replaceChildren();
   document.body.append(dialog);
   dialog.showModal();
+  const leave = () => isActing || dialog.close();
+  signal.addEventListener('abort', leave);
   return new Promise((resolve) => {
     dialog.onclose = () => {
       // Escape closes any dialog, but the user must see how a running change ends.
       if (!isDone && (isRequired || isActing)) return dialog.showModal();
+      signal.removeEventListener('abort', leave);
       dialog.remove();
       resolve(isDone);
     };
   });
 }
 
-/** A handler that shows its error in a dialog. @param {() => Promise<unknown>} act */
-export const attempt = (act) => () =>
-  act().catch(
-    (error) => error.name === 'AbortError' || ask({ title: 'Nothing was changed', body: problem(error) }),
+/**
+ * A handler that shows its error in a dialog. `act` must leave all changes to `ask`, which shows their errors.
+ * @param {Page} page
+ * @param {() => Promise<unknown>} act
+ */
+export const attempt = (page, act) => () =>
+  act().catch((error) => ask(page, { title: 'Nothing was changed', body: problem(error) }));
+
+/** The first of `all` keys. @param {Content[]} named @param {number} all */
+export const keyList = (named, all) =>
+  h(
+    'ul',
+    { class: 'keys mono' },
+    named.slice(0, KEYS_NAMED_MAX).map((item) => h('li', {}, item)),
+    all > KEYS_NAMED_MAX && h('li', { class: 'muted' }, `and ${number(all - KEYS_NAMED_MAX)} more`),
   );

@@ -1,5 +1,6 @@
 //! The interfaces that clients and operators call.
 
+mod auth_enable;
 pub(crate) mod console;
 pub mod grpc;
 pub(crate) mod http;

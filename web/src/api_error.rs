@@ -118,6 +118,8 @@ pub enum ApiError {
     NotTransferred(String),
     /// An upgrade cannot be finalized yet; the text says why.
     NotFinalized(String),
+    /// A member would miss, or has missed, that authentication is enabled; the text says which.
+    MemberStaysOpen(String),
     /// The gateway has no endpoint at this path.
     NotFound,
     /// The endpoint exists, but not for this HTTP method.
@@ -262,6 +264,9 @@ impl ApiError {
             Self::MessageMissing => reply(Unknown, "EOF"),
             Self::NotFinalized(reason) => {
                 reply(FailedPrecondition, format!("cannot finalize the upgrade: {reason}"))
+            }
+            Self::MemberStaysOpen(reason) => {
+                reply(FailedPrecondition, format!("cannot enable authentication on all members: {reason}"))
             }
             Self::NotTransferred(reason) => {
                 reply(FailedPrecondition, format!("the leader has not handed over: {reason}"))

@@ -17,6 +17,7 @@ mod limit_constants;
 mod limits;
 mod observe;
 mod options;
+pub mod pem_file;
 pub mod proto;
 mod runtime;
 mod server_context;

@@ -21,8 +21,8 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants
     crate::api::grpc::watch_memory => WATCHES_PER_CALL;
     crate::api::http::gateway::stream => REQUESTS_AHEAD;
     crate::api::http::websocket => PARTS_AHEAD;
-    crate::limits => HASHED_AT_ONCE LARGE_WRITES_BYTES PASSWORDS_WAITING_MAX PROGRESS_BYTES
-        SPARE_BYTES UNCOUNTED_BYTES;
+    crate::limits => HASHED_AT_ONCE LARGE_WRITES_BYTES LIST_ELEMENTS_MAX PASSWORDS_WAITING_MAX PROGRESS_BYTES
+        SPARE_BYTES UNCOUNTED_BYTES UNCOUNTED_FIELDS;
     crate::limits::permit => CONNECTION_RESPONSE_BYTES;
     crate::limits::pool => STRANGERS_PART STUCK_AFTER;
     crate::limits::rejections => REJECTED_CLIENTS_MAX;

@@ -25,6 +25,10 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 pub(crate) const PROGRESS_BYTES: usize = 16 << 10;
 /// Messages up to this size are not counted. The limit on open calls bounds their number.
 pub(crate) const UNCOUNTED_BYTES: usize = 16 << 10;
+/// Nor is the decoded form of a request with up to this many fields.
+pub(crate) const UNCOUNTED_FIELDS: usize = 64;
+/// A list in a v3 request has at most this many elements, except in a txn. Each needs many times its size.
+pub(crate) const LIST_ELEMENTS_MAX: usize = 4_096;
 /// Total size of the large writes that are proposed at once.
 pub(crate) const LARGE_WRITES_BYTES: usize = 4 << 20;
 /// Spare memory for responses of up to this size, so that they need not wait behind stalled readers.

@@ -94,6 +94,8 @@ pub struct Options {
     pub console: bool,
     /// Whether members replace themselves (`--auto-join`). Only the advice of the verdict depends on it.
     pub auto_join: bool,
+    /// `--leader-priority`. Only the advice of the console depends on it.
+    pub leader_priority: u8,
     /// The clients that `/v2/` serves (`--enable-v2`).
     pub v2: V2Access,
     /// A request that takes longer is reported as slow (`--warning-unary-request-duration`).
@@ -112,6 +114,10 @@ pub struct Options {
     pub commit: String,
     /// The flags that were set, for `quorate status --bundle`. The values must have no secrets.
     pub flags: BTreeMap<String, String>,
+    /// The command line without its secrets, for `/debug/vars`.
+    pub arguments: Vec<String>,
+    /// Whether the member encrypts its data, so that a backup must do that, too.
+    pub is_encrypted: bool,
 }
 
 impl Default for Options {
@@ -135,6 +141,7 @@ impl Default for Options {
             gateway: true,
             console: true,
             auto_join: false,
+            leader_priority: 1,
             v2: V2Access::default(),
             slow_request: Duration::from_millis(300),
             slow_apply: Duration::from_millis(100),
@@ -144,6 +151,8 @@ impl Default for Options {
             versions: Versions::default(),
             commit: String::new(),
             flags: BTreeMap::new(),
+            arguments: Vec::new(),
+            is_encrypted: false,
         }
     }
 }

@@ -6,11 +6,11 @@
 
 #![allow(clippy::disallowed_methods, reason = "the one place that calls tokio")]
 
+use aws_lc_rs::rand::{SecureRandom as _, SystemRandom};
 use futures::{
     FutureExt as _,
     future::{BoxFuture, Either, select},
 };
-use ring::rand::{SecureRandom as _, SystemRandom};
 use std::{
     cell::Cell,
     num::NonZero,

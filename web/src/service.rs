@@ -33,7 +33,7 @@ use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use quorate_core::knob;
 use quorate_core::{
     command::{Command, Proposable, Reply, RequestError, growth_bytes, validate},
-    kv::auth::{Auth, Caller},
+    kv::auth::{Auth, AuthRevision, Caller},
     machine::View,
     types::{Revision, timeline::Timeline},
 };
@@ -265,6 +265,11 @@ impl<B: Backend> Service<B> {
         caller
     }
 
+    /// For a stream that must end when its user gets a new password: see [`Auth::check_login`].
+    pub(crate) fn login(&self, call: &Call) -> Option<AuthRevision> {
+        call.token.is_some().then(|| self.backend.current().auth().revision())
+    }
+
     /// Rejects callers other than root if authentication is enabled.
     pub(crate) fn require_root(&self, call: &Call) -> Result<(), ApiError> {
         Ok(self.backend.current().auth().check_root(call.context.caller)?)
@@ -299,17 +304,18 @@ impl<B: Backend> Service<B> {
         Some(header(&self.backend.status(), revision))
     }
 
-    /// Decodes and serves a txn of `bytes` in turns, because its `fields` exceed [`INLINE_FIELDS`]. As decoding is
-    /// real work then, the caller is checked first.
-    pub(crate) async fn serve_long<T: Send + 'static>(
+    /// Reserves memory for the `fields` of a txn of `bytes`, and then decodes and serves it. Above [`INLINE_FIELDS`],
+    /// decoding is real work, so it takes turns and the caller is checked first.
+    pub(crate) async fn serve_counted<T: Send + 'static>(
         &self,
         mut call: Call,
         (bytes, fields): (usize, usize),
         serve: impl FnOnce(Call) -> BoxFuture<'static, Result<T, ApiError>>,
     ) -> Result<T, ApiError> {
+        let is_long = fields > knob!(INLINE_FIELDS, 20);
         let is_dense = fields > self.server.options().fields_max();
         let checked = if is_dense { Err(RequestError::TooManyOps.into()) } else { self.require_user(&call) };
-        if let Err(error) = checked {
+        if is_long && let Err(error) = checked {
             call.record.reject_unparsed(TxnRequest::METHOD, &error);
             sleep(REJECTION_PAUSE).await;
             return Err(error);
@@ -317,7 +323,8 @@ impl<B: Backend> Service<B> {
         let decoded = self.server.limits().claim(Pool::Txns, call.connection.as_ref());
         call.decoded =
             Some(Arc::new(call.unless_left(decoded.wait_for(bytes + fields * FIELD_BYTES)).await?));
-        call.in_turns(&self.server, 0, serve(call.clone())).await?
+        let serving = serve(call.clone());
+        if is_long { call.in_turns(&self.server, 0, serving).await? } else { serving.await }
     }
 
     /// Waits for memory for a response with `bytes` of data, which is built as a whole.

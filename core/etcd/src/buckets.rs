@@ -192,11 +192,12 @@ fn leases<'a, R: StateReader>(
     positive.chain(view.leases_from(LeaseId(negative_from)).take_while(|(id, _)| id.0 < 0))
 }
 
-fn lease(id: LeaseId, Lease { ttl_s, remaining_s, .. }: Lease) -> Vec<u8> {
+/// Without the checkpoint. etcd would read it as `RemainingTTL`, which a renewal clears only if etcd runs with
+/// checkpoints itself. So each renewal would last only for the remaining time, although it promises the whole TTL.
+fn lease(id: LeaseId, Lease { ttl_s, .. }: Lease) -> Vec<u8> {
     let mut row = Vec::new();
     put_number(number_tag(1), id.0, &mut row);
     put_number(number_tag(2), ttl_s, &mut row);
-    put_number(number_tag(3), remaining_s.unwrap_or(0), &mut row);
     row
 }
 
@@ -266,4 +267,16 @@ fn meta<R: StateReader>(view: &View<R>, versions: &Versions) -> Vec<Row> {
         ]);
     }
     rows
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::types::LogIndex;
+
+    #[test]
+    fn the_row_of_a_lease_has_only_its_id_and_its_whole_ttl() {
+        let checkpointed = Lease { ttl_s: 100, granted: LogIndex(1), remaining_s: Some(20) };
+        assert_eq!(lease(LeaseId(7), checkpointed), [8, 7, 16, 100]);
+    }
 }

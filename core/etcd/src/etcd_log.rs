@@ -57,7 +57,9 @@ impl EtcdLog {
                 .ok_or_else(|| String::from("a record exceeds the file"))
                 .and_then(|record| self.take(record));
             if let Err(what) = taken {
-                if is_last && has_empty_sector(file, at + content.start, at + content.end.min(rest.len())) {
+                // A write beyond the preallocated part of the file leaves no zeros. etcd repairs this, too.
+                let is_cut = content.end > rest.len();
+                if is_last && (is_cut || has_empty_sector(file, at + content.start, at + content.end)) {
                     self.torn = Some(format!("an incomplete write at offset {at}: {what}"));
                     break;
                 }
@@ -211,6 +213,10 @@ mod tests {
             torn[cut..].fill(0);
             let log = read(&[&torn], 0).unwrap();
             assert_eq!((ids(&log), log.torn.is_some()), (vec![(1, 1)], true), "cut at {cut}");
+        }
+        for cut in start + 8..whole.len() - 8 {
+            assert_eq!(ids(&read(&[&whole[..cut]], 0).unwrap()), [(1, 1)], "the file ends at {cut}");
+            assert!(read(&[&whole[..cut], &[]], 0).is_err());
         }
         let mut changed = whole;
         changed[start + 100] ^= 1;

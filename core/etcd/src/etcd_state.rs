@@ -91,6 +91,22 @@ impl EtcdState {
         Ok(state)
     }
 
+    /// A later release of etcd may have rows that an import would ignore.
+    ///
+    /// # Errors
+    /// The data is from such a release. The text has the next step.
+    pub fn require_known_release(&self) -> Result<(), String> {
+        let release = self.storage_version.rsplit_once('.').map_or("", |(release, _)| release);
+        if self.storage_version.is_empty() || Versions::of_release(release).is_some() {
+            return Ok(());
+        }
+        Err(format!(
+            "the data has the storage version {} of etcd, but Quorate reads only 3.4 to 3.7; nothing was changed. \
+             Use a later release of Quorate, or downgrade etcd to 3.7 first",
+            self.storage_version.escape_debug()
+        ))
+    }
+
     /// Whether authentication is enabled, and the number of changes of users and roles. Enabling it does not
     /// count as a change.
     #[must_use]

@@ -6,6 +6,19 @@ use std::cell::Cell;
 
 thread_local!(static SMALL: Cell<u64> = const { Cell::new(0) });
 
+thread_local!(static DISK_DIVISOR: Cell<u64> = const { Cell::new(1) });
+
+/// Divides the reserves of disks for the calling thread, so that a few writes can fill a disk.
+pub fn shrink_disks(divisor: u64) {
+    DISK_DIVISOR.set(divisor);
+}
+
+/// The size that stands for `bytes` after [`shrink_disks`].
+#[must_use]
+pub fn on_small_disk(bytes: u64) -> u64 {
+    bytes / DISK_DIVISOR.get()
+}
+
 /// Each bit makes some knobs small for the calling thread. Without this call, no knob is small.
 pub fn make_small(bits: u64) {
     SMALL.set(bits);

@@ -151,9 +151,13 @@ impl AdmissionError {
     pub fn proves_newer_cluster(&self, roster: &Roster, is_expected: bool) -> bool {
         let is_lone_survivor =
             roster.members.len() == 1 && roster.lineage.forks.first().is_some_and(|fork| fork.log.is_some());
-        // An old disk that continues alone once more gets another cluster id than the first time.
+        let is_lone_founder = roster.members.len() == 1 && roster.began_empty && roster.has_only_founders;
+        // An old disk that continues alone once more gets another cluster id than the first time. So does an empty
+        // founder, if the real cluster was restored.
         matches!(self, Self::Superseded(..))
-            || matches!(self, Self::OtherCluster { .. }) && is_lone_survivor && is_expected
+            || matches!(self, Self::OtherCluster { .. })
+                && (is_lone_survivor || is_lone_founder)
+                && is_expected
     }
 
     /// Whether the process must end, because it can never be accepted with its current data.

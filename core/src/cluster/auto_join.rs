@@ -15,7 +15,7 @@ mod replacements;
 mod tests;
 
 use crate::cluster::admission::{ClusterMembers, Roster};
-use crate::cluster::start::StartError;
+use crate::cluster::start::{Presence, StartError};
 use crate::command::Member;
 use crate::types::entry::MembershipChange;
 use crate::types::{ClusterId, LineageId, MemberId, Term};
@@ -136,6 +136,8 @@ pub enum JoinReply {
     Wait(String),
     /// The reason why the process belongs to another cluster than the applicant means.
     Foreign(String),
+    /// The process runs as a member. Only a process that has asked for this report gets it.
+    Running(Presence),
 }
 
 /// Whether a new member may take the place of one that cannot start. Data that may be intact needs an

@@ -10,6 +10,7 @@
 //! the log carries the commit index, so a log with an acknowledged write proves its lineage.
 
 use super::admission::PeerIdentity;
+use super::revisions::skip_to;
 use crate::command::{Command, decode_command};
 use crate::types::entry::Payload;
 use crate::types::{ClusterId, LineageId, LogId, Revision, WallMs};
@@ -25,7 +26,7 @@ pub const FORKS_MAX: usize = 16;
 pub struct Lineage {
     /// `None` until the members have agreed on it.
     pub id: Option<LineageId>,
-    /// The time of the founding, restore or recovery. Only for operators: no decision depends on it.
+    /// The time of the founding, restore or recovery. No comparison of lineages depends on it.
     pub began: WallMs,
     /// The newest is first. At most [`FORKS_MAX`].
     pub forks: Vec<Fork>,
@@ -70,13 +71,30 @@ pub enum LineageStep {
     Draw(NewLineage, Vec<Fork>),
     /// A survivor continues alone.
     Recover(NewLineage, KeptLog),
+    /// As [`Self::Draw`], for a restored cluster. If it wins, the cluster continues at this revision, and all earlier
+    /// ones are compacted.
+    DrawAt(NewLineage, Vec<Fork>, Revision),
 }
 
 impl Lineage {
     /// The command that a member must propose before it serves clients. `None` once the lineage has an id.
+    /// `revision` is that of the state.
     #[must_use]
-    pub fn draw(&self, new: NewLineage) -> Option<Command> {
-        self.id.is_none().then(|| Command::Lineage(LineageStep::Draw(new, self.forks.clone())))
+    pub fn draw(&self, new: NewLineage, revision: Revision) -> Option<Command> {
+        self.id.is_none().then(|| {
+            Command::Lineage(if self.awaits_skip(revision) {
+                LineageStep::DrawAt(new, self.forks.clone(), skip_to(revision, new.began))
+            } else {
+                LineageStep::Draw(new, self.forks.clone())
+            })
+        })
+    }
+
+    /// Whether a restore has asked to skip revisions, and the members have not done so yet. Without an id, no client
+    /// has written, so only the restore can have raised the `revision` of the state.
+    #[must_use]
+    pub fn awaits_skip(&self, revision: Revision) -> bool {
+        self.id.is_none() && self.forks.first().is_some_and(|fork| fork.revision < revision)
     }
 
     /// The forks of a cluster that is restored from this lineage at `revision`.
@@ -115,8 +133,8 @@ impl Lineage {
     /// The result of a step at `revision`. `None` if an earlier draw has won.
     pub(crate) fn after(&self, step: &LineageStep, revision: Revision) -> Option<Self> {
         let (new, forks) = match step {
-            LineageStep::Draw(..) if self.id.is_some() => return None,
-            LineageStep::Draw(new, forks) => (new, forks.clone()),
+            LineageStep::Draw(..) | LineageStep::DrawAt(..) if self.id.is_some() => return None,
+            LineageStep::Draw(new, forks) | LineageStep::DrawAt(new, forks, _) => (new, forks.clone()),
             LineageStep::Recover(new, log) => {
                 (new, self.forks_after(Fork { parent: self.id, revision, log: Some(*log) }))
             }
@@ -132,7 +150,9 @@ pub fn of_data(log: &Recovered, stored: Option<LineageId>) -> Option<LineageId> 
         let mut committed = log.entries.iter().take_while(|entry| entry.id.index <= log.commit);
         committed.find_map(|entry| match &entry.payload {
             Payload::Command { command, .. } => match decode_command(command) {
-                Ok(Command::Lineage(LineageStep::Draw(new, _))) => Some(new.id),
+                Ok(Command::Lineage(LineageStep::Draw(new, _) | LineageStep::DrawAt(new, ..))) => {
+                    Some(new.id)
+                }
                 _ => None,
             },
             Payload::Empty | Payload::Configuration { .. } => None,
@@ -162,7 +182,8 @@ mod tests {
     #[test]
     fn only_the_first_draw_counts() {
         let first = drawn(1, Vec::new());
-        assert_eq!(first.draw(new(2)), None);
+        assert_eq!(first.draw(new(2), Revision(1)), None);
+        assert_eq!(first.after(&LineageStep::DrawAt(new(2), Vec::new(), Revision(9)), Revision(1)), None);
         assert_eq!(first.after(&LineageStep::Draw(new(2), Vec::new()), Revision(1)), None);
     }
 

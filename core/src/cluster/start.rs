@@ -1,16 +1,27 @@
-//! Decides how a member starts, from the state of its log and its state store.
+//! Decides how a member starts. The host collects the facts, asks the questions, and carries the decision out.
 //!
-//! The host collects these facts and carries the decision out. It changes nothing on disk before the
-//! decision, and nothing at all if the start is rejected.
+//! ```text
+//! log and state ── decide ──> Data ──┐
+//! flags ─────────────────────────────┴─ Starter ──> Way ──> the member runs ── Readiness ──> it serves clients
+//! ```
+//!
+//! [`decide`] tells whether log and state fit each other. [`Starter`] has all ways into a cluster, with their guards.
+//! [`Readiness`] has the steps of the running member.
 
+mod guards;
 mod outlook;
+mod plan;
+mod readiness;
 
 use crate::consensus::{Configuration, Payload};
 use crate::storage::ReadFailed;
 use crate::types::{LogId, LogIndex};
 use crate::wal::{BOOTSTRAP_TERM, Recovered};
 use alloc::{format, string::String, vec::Vec};
+pub use guards::{Answer, Founder, Presence, Refusal, check_restored};
 pub use outlook::{Finding, Severity, outlook};
+pub use plan::{Breakage, Data, MemberData, Replaced, StartFlags, Starter, Step, Way};
+pub use readiness::{Duties, Readiness, Task, announcements};
 
 /// The condition of the write-ahead log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,9 +9,10 @@ use super::{Command, Op, Put};
 use crate::kv::auth::{Caller, UserId};
 use crate::storage::codec::{self, FRAME_HEADER, FrameError};
 use crate::storage::compression::{self, Value};
-use crate::types::WallMs;
+use crate::types::{LeaseId, WallMs};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 /// Version of a command's frame.
@@ -43,6 +44,9 @@ pub struct Header {
 
 /// The first bytes of a command whose time is not set yet: a header that begins with an empty `Time` field.
 const OPEN_TIME: [u8; 3] = [1, 0, 0];
+
+/// The numbers of the variants of [`Command`] that change a lease. They are stored, so they never change.
+const LEASE_COMMANDS: RangeInclusive<u8> = 7..=10;
 
 #[derive(Serialize)]
 struct FramedRef<'a> {
@@ -136,6 +140,21 @@ pub(crate) fn time_of(command: &[u8]) -> Option<WallMs> {
     let body = body(command).filter(|body| body.first() == OPEN_TIME.first())?;
     let (header, _) = postcard::take_from_bytes::<Vec<HeaderField>>(body).ok()?;
     header_of(&header).time
+}
+
+/// The leases that a command may change. Any other command is not decoded, because it may be large.
+pub(crate) fn leases_of(command: &[u8]) -> Vec<LeaseId> {
+    let fields = body(command).and_then(|body| postcard::take_from_bytes::<Vec<HeaderField>>(body).ok());
+    if !fields.and_then(|(_, rest)| rest.first()).is_some_and(|variant| LEASE_COMMANDS.contains(variant)) {
+        return Vec::new();
+    }
+    match decode_command(command) {
+        Ok(Command::LeaseGrant(grant)) => alloc::vec![grant.lease],
+        Ok(Command::LeaseRevoke(revoke)) => alloc::vec![revoke.lease],
+        Ok(Command::LeaseExpire(expire)) => alloc::vec![expire.lease],
+        Ok(Command::LeaseCheckpoint(checkpoint)) => checkpoint.leases.iter().map(|of| of.lease).collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// The body of a frame with the current version. The checksum is only verified when the command is decoded.
@@ -326,6 +345,23 @@ mod tests {
             Ok((Command::Put(put()), Header { time: None, caller: Caller::User(UserId(7)) }))
         );
         assert_eq!(stamp(bytes.clone(), WallMs(9)), bytes);
+    }
+
+    #[test]
+    fn each_command_about_a_lease_names_it() {
+        use crate::command::{Checkpointed, LeaseCheckpoint, LeaseExpire, LeaseGrant, LeaseRevoke};
+        let (lease, granted, term) = (LeaseId(7), Default::default(), Default::default());
+        let leases = vec![Checkpointed { lease, granted, remaining_s: None }];
+        for command in [
+            Command::LeaseGrant(LeaseGrant { lease, ttl_s: 5 }),
+            Command::LeaseRevoke(LeaseRevoke { lease }),
+            Command::LeaseExpire(LeaseExpire { lease, granted, term }),
+            Command::LeaseCheckpoint(LeaseCheckpoint { term, leases }),
+        ] {
+            assert_eq!(leases_of(&encode_command(&command)), [lease], "{command:?}");
+            assert_eq!(leases_of(&encode_for(Caller::User(UserId(7)), &command)), [lease], "{command:?}");
+        }
+        assert_eq!(leases_of(&encode_command(&Command::Put(put()))), []);
     }
 
     #[test]

@@ -20,6 +20,8 @@ pub struct Prepared {
     pub command: Bytes,
     /// Bytes that the command may add to the state store. With 0, the quota does not apply.
     pub growth_bytes: u64,
+    /// Disk space of the values that the command writes again, although it does not contain them.
+    pub kept_bytes: u64,
 }
 
 /// The longest encoded command. Every member accepts one of this size from another, with any flags.
@@ -84,7 +86,7 @@ fn validate_put(put: &Put) -> Result<(), RequestError> {
 /// Measures and encodes a command.
 #[must_use]
 pub fn prepare(caller: Caller, command: &Command) -> Prepared {
-    Prepared { command: encode_for(caller, command), growth_bytes: growth_bytes(command) }
+    Prepared { command: encode_for(caller, command), growth_bytes: growth_bytes(command), kept_bytes: 0 }
 }
 
 /// The size that `--max-request-bytes` limits: that of the message in etcd's log. This message wraps the
@@ -104,12 +106,7 @@ pub(crate) fn raft_request_bytes(member: MemberId, request_bytes: usize) -> usiz
 #[must_use]
 pub fn growth_bytes(command: &Command) -> u64 {
     match command {
-        Command::Put(put) => put_bytes(put),
-        Command::Txn(txn) => {
-            let mut growth = Growth::default();
-            let Ok(()) = walk(txn, &mut growth);
-            growth.whole
-        }
+        Command::Put(_) | Command::Txn(_) => sum_over_puts(command, put_bytes),
         Command::V2(request) => request.growth_bytes(),
         Command::V2Guarded(guarded) => match &guarded.change {
             v2::GuardedChange::Key { request, .. } => request.growth_bytes(),
@@ -129,6 +126,19 @@ pub fn growth_bytes(command: &Command) -> u64 {
         | Command::BumpRevision(_)
         | Command::Lineage(_)
         | Command::Import(_) => 0,
+    }
+}
+
+/// The sum of `bytes` over the puts of a command. Of a txn, only the larger branch counts.
+pub(crate) fn sum_over_puts(command: &Command, bytes: impl Fn(&Put) -> u64) -> u64 {
+    match command {
+        Command::Put(put) => bytes(put),
+        Command::Txn(txn) => {
+            let mut growth = Growth { bytes, open: Vec::new(), whole: 0 };
+            let Ok(()) = walk(txn, &mut growth);
+            growth.whole
+        }
+        _ => 0,
     }
 }
 
@@ -177,20 +187,20 @@ impl Visitor<'_> for Shape {
     }
 }
 
-#[derive(Default)]
-struct Growth {
+struct Growth<F> {
+    bytes: F,
     /// For each open txn, innermost last: bytes of the current branch, and of the other one.
     open: Vec<(u64, u64)>,
     whole: u64,
 }
 
-impl Growth {
+impl<F> Growth<F> {
     fn innermost(&mut self) -> &mut (u64, u64) {
         self.open.last_mut().expect("every operation is in an open txn")
     }
 }
 
-impl Visitor<'_> for Growth {
+impl<F: Fn(&Put) -> u64> Visitor<'_> for Growth<F> {
     type Error = Infallible;
 
     fn enter(&mut self, _: &Txn) -> Result<Branches, Infallible> {
@@ -206,7 +216,7 @@ impl Visitor<'_> for Growth {
 
     fn op(&mut self, op: &Op) -> Result<(), Infallible> {
         if let Op::Put(put) = op {
-            self.innermost().0 += put_bytes(put);
+            self.innermost().0 += (self.bytes)(put);
         }
         Ok(())
     }

@@ -198,6 +198,7 @@ impl Display for ConsensusInput {
                 write!(f, "install state {state} through {last}")
             }
             Self::AskForState { first } => write!(f, "ask for a state for a log from {first} on"),
+            Self::Purge => write!(f, "purge the log"),
             Self::DiskFailed => write!(f, "disk failed"),
             Self::Transfer(target) => write!(f, "transfer to n{target}"),
             Self::Lease { to, .. } => write!(f, "send n{to} a message about leases"),

@@ -42,6 +42,8 @@ pub(super) struct Durability {
     hard_state: HardStateAt,
     durable: LogIndex,
     sealed_at: Monotonic,
+    /// How long the newest durable write has taken, with its wait for earlier ones.
+    latency: Duration,
     failed: bool,
 }
 
@@ -57,6 +59,7 @@ impl Durability {
             hard_state: HardStateAt::Unsealed,
             durable: applied,
             sealed_at: Monotonic::default(),
+            latency: Duration::ZERO,
             failed: false,
         }
     }
@@ -84,9 +87,18 @@ impl Durability {
         self.waiting.clear();
     }
 
-    /// Whether the oldest write has been waiting for longer than `limit`.
-    pub(super) fn is_stalled(&self, now: Monotonic, limit: Duration) -> bool {
-        self.failed || self.outstanding.front().is_some_and(|write| now.since(write.begun) > limit)
+    /// When the oldest write that is not durable began.
+    pub(super) fn oldest_write(&self) -> Option<Monotonic> {
+        self.outstanding.front().map(|write| write.begun)
+    }
+
+    pub(super) fn latency(&self) -> Duration {
+        self.latency
+    }
+
+    /// Whether the newest term or vote is not durable yet.
+    pub(super) fn awaits_hard_state(&self) -> bool {
+        self.hard_state != HardStateAt::Durable
     }
 
     pub(super) fn record(&mut self, record: &Record) {
@@ -137,6 +149,12 @@ impl Durability {
     pub(super) fn leave(&mut self, segment: SegmentId) -> Option<LogIndex> {
         self.unsealed = true;
         self.planner.leave(segment)
+    }
+
+    /// See [`Planner::purge`].
+    pub(super) fn purge(&mut self) -> SegmentId {
+        self.unsealed = true;
+        self.planner.purge()
     }
 
     /// For a message that promises the term or vote. Returns the message if term and vote are durable, and
@@ -225,13 +243,14 @@ impl Durability {
     }
 
     /// Records that a write is durable. Returns whether term and vote became durable with it.
-    pub(super) fn on_durable(&mut self, number: WriteNumber) -> bool {
+    pub(super) fn on_durable(&mut self, now: Monotonic, number: WriteNumber) -> bool {
         // After a failed sync, the kernel may have dropped the data, and a later sync can succeed without it
         // (Rebello et al., "Can Applications Recover from fsync Failures?", 2020).
         if self.failed {
             return false;
         }
         self.planner.durable(number);
+        self.latency = self.oldest_write().map_or(self.latency, |begun| now.since(begun));
         while let Some(write) = self.outstanding.pop_front_if(|write| write.number <= number) {
             self.durable = self.durable.max(write.end);
         }

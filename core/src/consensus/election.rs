@@ -4,6 +4,15 @@
 //! follower ──timeout──> pre-candidate ──quorum would vote──> candidate ──quorum voted──> leader
 //!     ^ a leader of this term, or a higher term from anyone ──┴───────────────┴─────────────┘
 //! ```
+//!
+//! An election needs two syncs in a row, which may take longer than an election timeout. So no timeout cancels one
+//! that is still under way:
+//!
+//! - A member neither campaigns nor grants a pre-vote while it writes its term or vote, and its timer starts anew when
+//!   its vote leaves. So the next term can begin only once a quorum has nothing left to add to this one.
+//! - A candidate that times out asks for pre-votes, but still counts the votes of its term.
+//! - Without pre-votes, nobody can ask that. Then the timeout grows with each term that has no leader, and of two
+//!   candidates that have split the vote, one lets the other begin the next term.
 
 use super::{
     Consensus, ConsensusEffect, Envelope, RaftMessage, State, leader::Leader, quorum, quorum::VoteResult,
@@ -11,11 +20,11 @@ use super::{
 };
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, Term};
 use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
+use core::{cmp::Reverse, time::Duration};
 use rand_core::RngCore;
 
 /// After the leader's connection closed, a follower starts a pre-vote within the election timeout divided by
-/// this. Two followers split the vote only if their random delays differ by less than a round trip. In that
-/// case, both wait for a normal election timeout.
+/// this. If two followers begin within a round trip, one of them withdraws.
 const EARLY_PRE_VOTE_DIVISOR: u32 = 4;
 /// With `advance_first_election`, the first timeout is this many heartbeats plus up to a
 /// [`FIRST_TIMEOUT_DIVISOR`]th of the election timeout. The short timeout is safe: a live leader sends a
@@ -23,8 +32,54 @@ const EARLY_PRE_VOTE_DIVISOR: u32 = 4;
 /// an outage of all members, this timeout determines how long clients wait.
 const FIRST_TIMEOUT_HEARTBEATS: u32 = 2;
 const FIRST_TIMEOUT_DIVISOR: u32 = 4;
+/// How often terms without a leader double the election timeout, if there are no pre-votes.
+const DOUBLINGS_MAX: u32 = 3;
+
+/// This member's part in the election of its term. It ends when a leader is known.
+#[derive(Debug, Default)]
+pub(super) struct Campaign {
+    /// The votes for this member, while it may still win.
+    votes: Option<BTreeMap<MemberId, bool>>,
+    /// Until then, the candidate that has this member's vote may be about to lead.
+    awaits_leader_until: Monotonic,
+    /// This member has given way to a rival. It does so only once, because the rival may be deaf.
+    has_withdrawn: bool,
+    /// The terms that this member has entered since it knew a leader. Counted only without pre-votes.
+    leaderless_terms: u32,
+}
 
 impl Shared {
+    /// The addition to the election timer that gives the voters time for their syncs, if there are no pre-votes. The
+    /// random part grows as much: two members split the vote if both begin before one has synced its own.
+    pub(super) fn backoff(&self) -> Duration {
+        let Some(failed) = self.campaign.leaderless_terms.checked_sub(1) else { return Duration::ZERO };
+        let grown = self.settings.election_timeout * ((1 << failed.min(DOUBLINGS_MAX)) - 1);
+        grown + 2 * self.durability.latency().min(self.slow_write_max())
+    }
+
+    /// The addition after which the request of a rival with the same timeouts has arrived, if there are no pre-votes.
+    pub(super) fn rival_lead(&self) -> Duration {
+        if self.settings.pre_vote || !self.campaign.has_withdrawn {
+            return Duration::ZERO;
+        }
+        self.settings.election_timeout / 2
+            + self.backoff()
+            + self.durability.latency().min(self.slow_write_max())
+    }
+
+    /// Of two rivals, the one with the longer log goes first, or else the one with the lower id.
+    fn is_better_rival(&self, rival: MemberId, end: LogId) -> bool {
+        (end, Reverse(rival)) > (self.log.last(), Reverse(self.member()))
+    }
+
+    /// A vote for another member leaves now. The time that its sync took is not that candidate's fault.
+    pub(super) fn on_vote_sent(&mut self) {
+        if self.leader.is_none() {
+            self.campaign.awaits_leader_until = self.now + self.lag_max();
+            self.rearm();
+        }
+    }
+
     /// Sets the first timeout after a start. Without pre-votes it is a normal one, because an early campaign
     /// would depose a live leader.
     pub(super) fn arm_first(&mut self) {
@@ -80,6 +135,12 @@ impl Shared {
                 self.record_hard_state();
             }
             self.rearm();
+        } else if !self.settings.pre_vote
+            && self.campaign.votes.is_some()
+            && self.is_better_rival(from, end)
+            && !core::mem::replace(&mut self.campaign.has_withdrawn, true)
+        {
+            self.rearm();
         }
         // If the vote left before its sync, a crash could erase it, and this member could vote for another
         // candidate in the same term (Raft thesis §3.8).
@@ -87,17 +148,18 @@ impl Shared {
     }
 
     /// Changes no state, not even the term (Raft thesis §9.6). A rejection carries this member's term, for a
-    /// candidate that is behind.
-    pub(super) fn on_pre_vote(
+    /// candidate that is behind. Returns whether the pre-vote is granted.
+    fn answer_pre_vote(
         &mut self,
         from: MemberId,
         asked: Term,
         end: LogId,
         out: &mut Vec<ConsensusEffect>,
-    ) {
+    ) -> bool {
+        let is_voting = self.durability.awaits_hard_state() || self.now < self.campaign.awaits_leader_until;
         // While the leader is live, a granted pre-vote would help a member with a bad connection to start a
         // new term, which deposes that leader.
-        let granted = asked > self.term && self.is_up_to_date(end) && !self.leader_is_live();
+        let granted = asked > self.term && self.is_up_to_date(end) && !self.leader_is_live() && !is_voting;
         let term = if granted { asked } else { self.term };
         let message = RaftMessage::PreVoteReply { granted }.into();
         let envelope = Envelope { from: self.member(), to: from, term, message };
@@ -106,6 +168,7 @@ impl Shared {
         } else if let Some(envelope) = self.durability.after_hard_state(envelope) {
             out.push(ConsensusEffect::Send(envelope));
         }
+        granted
     }
 
     pub(super) fn may_lead(&self) -> bool {
@@ -140,7 +203,7 @@ impl Consensus {
 
     /// When a campaign repeats its requests; `NEVER` outside a campaign.
     pub(super) fn ask_again_at(&self) -> Monotonic {
-        let campaigns = matches!(self.state, State::PreCandidate(_) | State::Candidate(_));
+        let campaigns = matches!(self.state, State::PreCandidate(_) | State::Candidate);
         if campaigns { self.shared.ask_again_at } else { Monotonic::NEVER }
     }
 
@@ -152,10 +215,10 @@ impl Consensus {
         shared.ask_again_at = shared.now + shared.settings.heartbeat_interval;
         let member = shared.member();
         let end = shared.log.last();
-        let (votes, term, message) = match &self.state {
-            State::PreCandidate(votes) => (votes, shared.campaign_term, RaftMessage::PreVote { end }),
+        let (votes, term, message) = match (&self.state, &shared.campaign.votes) {
+            (State::PreCandidate(votes), _) => (votes, shared.campaign_term, RaftMessage::PreVote { end }),
             // The candidate's own vote counts once it is durable. Requests to others leave only then.
-            State::Candidate(votes) if votes.contains_key(&member) => {
+            (State::Candidate, Some(votes)) if votes.contains_key(&member) => {
                 (votes, shared.term, RaftMessage::RequestVote { end, transfer: false })
             }
             _ => return,
@@ -187,17 +250,13 @@ impl Consensus {
         let member = shared.member();
         // A joining member learned from others that it is a voter. It must not campaign before its own log
         // says so.
-        if !shared.may_lead() || shared.log.last().index == LogIndex(0) {
+        let is_joining = shared.log.last().index == LogIndex(0);
+        // A new term would need another write behind the one that is late.
+        if !shared.may_lead() || is_joining || shared.durability.awaits_hard_state() {
             // Prevents another campaign before the next timeout. For a sole voter, `rearm` would allow one at
             // once.
             shared.election_at = shared.now + shared.settings.election_timeout;
             return shared.forget_leader(out);
-        }
-        let is_alone = shared.election_at == shared.now;
-        if is_alone && matches!(&self.state, State::Candidate(votes) if !votes.contains_key(&member)) {
-            // Only the disk is late. Each new term needs another write, which may be late again.
-            shared.election_at = shared.now + shared.settings.election_timeout;
-            return self.ask_again(out);
         }
         shared.campaign_term = shared.draw_next_term();
         if !shared.settings.pre_vote {
@@ -206,15 +265,33 @@ impl Consensus {
         shared.forget_leader(out);
         self.state = State::PreCandidate(BTreeMap::from([(member, true)]));
         self.ask_again(out);
-        self.count_votes(out);
+        self.count_pre_votes(out);
+    }
+
+    /// Two members that ask at the same time would grant each other's pre-vote, and then split the vote. So one of them
+    /// withdraws.
+    pub(super) fn on_pre_vote(
+        &mut self,
+        from: MemberId,
+        asked: Term,
+        end: LogId,
+        out: &mut Vec<ConsensusEffect>,
+    ) {
+        let shared = &mut self.shared;
+        let yields = shared.answer_pre_vote(from, asked, end, out) && shared.is_better_rival(from, end);
+        if yields && matches!(self.state, State::PreCandidate(_)) && !shared.campaign.has_withdrawn {
+            shared.campaign.has_withdrawn = true;
+            self.become_follower(None, out);
+        }
     }
 
     /// Starts the term of the campaign, with this member's own vote.
     fn become_candidate(&mut self, transfer: bool, out: &mut Vec<ConsensusEffect>) {
         self.begin_term(self.shared.campaign_term, Some(self.shared.member()), out);
         self.shared.may_reuse_term = false;
-        self.state = State::Candidate(BTreeMap::new());
+        self.state = State::Candidate;
         let shared = &mut self.shared;
+        shared.campaign.votes = Some(BTreeMap::new());
         shared.rearm();
         if shared.election_at == shared.now {
             // Keeps a sole voter's timer from firing repeatedly until its vote is durable.
@@ -230,21 +307,18 @@ impl Consensus {
         }
     }
 
-    fn count_votes(&mut self, out: &mut Vec<ConsensusEffect>) {
-        let (votes, is_pre_vote) = match &self.state {
-            State::PreCandidate(votes) => (votes, true),
-            State::Candidate(votes) => (votes, false),
-            _ => return,
-        };
+    fn count_pre_votes(&mut self, out: &mut Vec<ConsensusEffect>) {
+        let State::PreCandidate(votes) = &self.state else { return };
         match quorum::vote_result(self.shared.configuration(), votes) {
             VoteResult::Open => {}
-            VoteResult::Won if is_pre_vote => self.become_candidate(false, out),
-            VoteResult::Won => self.become_leader(),
+            VoteResult::Won => self.become_candidate(false, out),
             VoteResult::Lost => self.become_follower(None, out),
         }
     }
 
     fn become_leader(&mut self) {
+        // A late copy of a vote must not make this member lead the same term again.
+        self.shared.campaign = Campaign::default();
         self.shared.leader = Some(self.shared.member());
         self.state = State::Leader(Box::new(Leader::new(&mut self.shared)));
     }
@@ -254,12 +328,19 @@ impl Consensus {
         // If the vote counted earlier, a sole voter could lead a term, forget it in a crash, and lead it
         // again with different entries.
         self.on_vote(self.shared.member(), true, out);
+        if matches!(self.state, State::Candidate) {
+            // The requests leave only now.
+            self.shared.rearm();
+        }
     }
 
     pub(super) fn on_vote(&mut self, from: MemberId, granted: bool, out: &mut Vec<ConsensusEffect>) {
-        if let State::Candidate(votes) = &mut self.state {
-            votes.insert(from, granted);
-            self.count_votes(out);
+        let Some(votes) = &mut self.shared.campaign.votes else { return };
+        votes.insert(from, granted);
+        match quorum::vote_result(self.shared.membership.current(), votes) {
+            VoteResult::Won => self.become_leader(),
+            VoteResult::Lost if matches!(self.state, State::Candidate) => self.become_follower(None, out),
+            VoteResult::Open | VoteResult::Lost => {}
         }
     }
 
@@ -279,7 +360,7 @@ impl Consensus {
             && (!granted || term == asked)
         {
             votes.insert(from, granted);
-            self.count_votes(out);
+            self.count_pre_votes(out);
         }
     }
 
@@ -298,6 +379,7 @@ impl Consensus {
             self.become_follower(Some(leader), out);
         }
         self.shared.leader_heard = self.shared.now;
+        self.shared.campaign = Campaign::default();
         self.shared.may_reuse_term = false;
         self.shared.rearm();
         true
@@ -317,6 +399,9 @@ impl Consensus {
         self.become_follower(None, out);
         self.shared.term = term;
         self.shared.vote = vote;
+        let counts = u32::from(!self.shared.settings.pre_vote);
+        let leaderless_terms = self.shared.campaign.leaderless_terms.saturating_add(counts);
+        self.shared.campaign = Campaign { leaderless_terms, ..Campaign::default() };
         // A member that forgot its term in a restart would accept entries from a leader that it has helped to
         // depose (Raft thesis §3.8).
         self.shared.record_hard_state();

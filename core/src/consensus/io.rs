@@ -76,6 +76,8 @@ pub enum ConsensusInput {
         /// A log from this entry on must be applicable to that state.
         first: LogIndex,
     },
+    /// Remove all of today's files of the WAL as soon as the state store has their entries.
+    Purge,
     /// A WAL operation failed. Nothing more will become durable in this incarnation.
     DiskFailed,
     /// Transfer leadership to that member.
@@ -254,8 +256,10 @@ pub enum ToStateHalf {
     /// Sync the state beyond that entry, so that the log through it can be removed: it is corrupt, or the
     /// disk is nearly full.
     SyncThrough(LogIndex),
-    /// Whether new rows must stay in memory, because the disk has no room for them.
-    HoldRows(bool),
+    /// As `SyncThrough`, even if no further entry comes. Members that lack the newest entries then need a snapshot.
+    SyncNow(LogIndex),
+    /// The disk space that new rows may take until the next such message. Further rows must stay in memory.
+    RowRoom(u64),
     /// Whether the disk of this member has reached its reserve.
     SaveSpace(bool),
     /// Whether this member has any shortage, so that it gives up old states soon.

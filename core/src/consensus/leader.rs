@@ -13,6 +13,7 @@ use alloc::{
     collections::{BTreeMap, VecDeque},
     vec::Vec,
 };
+use core::time::Duration;
 
 #[derive(Debug)]
 pub(super) struct Leader {
@@ -159,10 +160,17 @@ impl Leader {
     /// Does nothing if the target is this member or no voter. `RoleChanged` shows whether the transfer
     /// succeeds.
     pub(super) fn transfer_to(&mut self, target: MemberId, shared: &Shared) {
-        let deadline = shared.now + shared.settings.election_timeout;
+        let deadline = shared.now + shared.settings.election_timeout.max(self.step_time(target, shared));
         if target != shared.member() && shared.configuration().is_voter(target) {
             self.transfer = Some(Transfer { target, deadline, asked: false });
         }
+    }
+
+    /// The time that the target of a transfer gets to catch up with the log, and again to write its vote: one write may
+    /// be running, its own follows, and a third is the margin. A silent member gets none.
+    fn step_time(&self, target: MemberId, shared: &Shared) -> Duration {
+        let peer = self.peers.get(&target).filter(|_| self.hears(target, shared));
+        peer.map_or(Duration::ZERO, |peer| 3 * peer.stored.1.min(shared.slow_write_max()))
     }
 
     /// Transfers leadership to the [`Self::successor`]. Called when this member should no longer lead.
@@ -183,19 +191,18 @@ impl Leader {
 
     /// Tells the target to campaign as soon as its log is as long as this member's.
     pub(super) fn send_timeout_now(&mut self, shared: &Shared, out: &mut Vec<ConsensusEffect>) {
-        let Some(transfer) = &mut self.transfer else { return };
-        let target = transfer.target;
+        let Some(Transfer { target, asked, deadline }) = self.transfer else { return };
         // Voters reject a candidate whose log is behind theirs. A campaign that began too early could depose
         // this leader and then fail.
-        if !transfer.asked
-            && self.peers.get(&target).is_some_and(|peer| peer.matched == shared.log.last().index)
-        {
-            transfer.asked = true;
+        if !asked && self.peers.get(&target).is_some_and(|peer| peer.matched == shared.log.last().index) {
+            // An entry that is appended while the target writes its vote would make it lose the election.
+            let deadline = deadline.max(shared.now + self.step_time(target, shared));
+            self.transfer = Some(Transfer { target, deadline, asked: true });
             shared.send(target, RaftMessage::TimeoutNow, out);
         }
     }
 
-    /// Cancels a transfer that takes too long, and starts one if this member's disk stalls. Returns false if
+    /// Cancels a transfer that takes too long, and starts one if only this member's disk stalls. Returns false if
     /// this member must stop leading.
     fn check_transfer(&mut self, shared: &Shared) -> bool {
         let now = shared.now;
@@ -205,7 +212,7 @@ impl Leader {
             // copies of entries no longer count, or if it was removed.
             return !shared.durability.has_failed() && !Self::has_left(shared);
         }
-        if shared.durability.is_stalled(now, shared.settings.election_timeout) {
+        if shared.durability.has_failed() || self.others_store_faster(shared) {
             self.transfer_away(shared);
         }
         true

@@ -134,7 +134,7 @@ impl Shared {
         let through = unneeded.min(self.before_retained(self.replicated).max(surplus));
         // A corrupt segment goes even if other members need it, because this member could not start with it.
         let damaged = self.log_check.damaged().min(synced);
-        let through = through.max(damaged);
+        let through = through.max(damaged).max(self.purged().min(synced));
         #[cfg(any(debug_assertions, feature = "test-hooks"))]
         self.check_invariants_of_release(through);
         if through > self.released {
@@ -144,14 +144,15 @@ impl Shared {
         }
     }
 
-    /// Only corruption or a limit of bytes may take entries that are retained, or that a member needs.
+    /// Only corruption, a purge or a limit of bytes may take entries that are retained, or that a member needs.
     #[cfg(any(debug_assertions, feature = "test-hooks"))]
     fn check_invariants_of_release(&self, end: LogIndex) {
         let Self { settings: super::Settings { limits, .. }, state_synced, replicated, .. } = self;
         let spare = state_synced.0.min(replicated.0).saturating_sub(limits.retained_entries);
         let room = self.short_log_bytes.map_or(limits.kept_bytes.min(limits.retained_bytes), |_| 0);
         let lacks_room = || self.durability.planner().releasable_bytes(*state_synced) > room;
-        assert!(end.0 <= spare || end <= self.log_check.damaged() || lacks_room(), "{end} is still needed");
+        let discarded = self.log_check.damaged().max(self.purged());
+        assert!(end.0 <= spare || end <= discarded || lacks_room(), "{end} is still needed");
     }
 
     /// The last entry that may be released if the entries through `index` are only kept as a precaution.

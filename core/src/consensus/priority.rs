@@ -39,7 +39,7 @@ impl Shared {
             && self.health.room != Room::Full
             && self.apply_lag() < self.lag_max()
             && !self.is_full()
-            && !self.durability.is_stalled(self.now, self.lag_max())
+            && !self.is_disk_stalled()
     }
 
     /// Runs after each heartbeat.

@@ -13,6 +13,10 @@
 //!
 //! A snapshot hides entries from step 3, so an attempt that it may contain is never repeated: its outcome is
 //! *unknown*. A restart ends all requests, and their ids are never used again.
+//!
+//! A message that is lost while the leader stays is sent again in the same term, see [`resend`].
+
+mod resend;
 
 use super::{
     Consensus, ConsensusEffect, ForwardError, ForwardMessage, Payload, PendingReply, Proposal,
@@ -28,8 +32,8 @@ use alloc::{
 };
 use bytes::Bytes;
 
-/// Election timeouts after which a proposal is given up, counted over all its attempts. This is enough to
-/// notice a silent leader, and for a second election after a split vote.
+/// Election timeouts after which a proposal is given up if nobody waits for it. A waiter has its own deadline,
+/// because an election on slow disks can take longer than this.
 pub(crate) const PENDING_TIMEOUTS_MAX: u32 = 5;
 /// The leader rejects proposals while too many of its entries are not durable on its own disk. The limit is
 /// `unapplied_entries` times this factor.
@@ -49,6 +53,7 @@ pub(super) struct Proposals {
     committed_term: Term,
     /// Requests that were cancelled since the last flush. Bounded by the inputs of one flush.
     cancelled: BTreeSet<LocalRequestId>,
+    missing: resend::Missing,
 }
 
 #[derive(Debug)]
@@ -102,9 +107,9 @@ impl Proposals {
         self.waiters
     }
 
-    /// The time since which the oldest held proposal waits.
+    /// The time since which the oldest held proposal waits, unless the deadline of a waiter will end it.
     pub(super) fn oldest_held(&self) -> Option<Monotonic> {
-        self.held.front()?.since
+        self.held.front().filter(|held| held.waiter.is_none())?.since
     }
 
     /// Starts the wait of the requests that arrived since the last flush.
@@ -337,17 +342,22 @@ impl Shared {
     /// Forwards held proposals to the leader. Without a leader they wait, see `expire_proposals`.
     pub(super) fn forward_held(&mut self, out: &mut Vec<ConsensusEffect>) {
         let Some(leader) = self.leader.filter(|_| !self.proposals.has_undecided(self.term)) else { return };
+        let mut proposals = Vec::new();
+        while let Some(held) = self.proposals.held.pop_front() {
+            match self.mark_sent(held) {
+                Content::Command(proposal) => proposals.push(proposal),
+                Content::Change(change) => self.send(leader, ForwardMessage::Change(change), out),
+            }
+        }
+        self.forward(leader, proposals, out);
+    }
+
+    /// Sends proposals in as few messages as the limits of an append allow.
+    fn forward(&self, leader: MemberId, proposals: Vec<Proposal>, out: &mut Vec<ConsensusEffect>) {
         let limits = self.settings.limits;
         let mut batch: Vec<Proposal> = Vec::new();
         let mut bytes = 0;
-        while let Some(held) = self.proposals.held.pop_front() {
-            let proposal = match self.mark_sent(held) {
-                Content::Command(proposal) => proposal,
-                Content::Change(reconfiguration) => {
-                    self.send(leader, ForwardMessage::Change(reconfiguration), out);
-                    continue;
-                }
-            };
+        for proposal in proposals {
             if batch.len() >= limits.append_entries
                 || (bytes + proposal.command.len() > limits.append_bytes && !batch.is_empty())
             {
@@ -417,17 +427,17 @@ impl Shared {
         self.proposals.held.append(&mut newer);
     }
 
-    /// Ends proposals after [`PENDING_TIMEOUTS_MAX`]. A held one will never be committed. The outcome of a sent
+    /// Ends proposals without a waiter after [`PENDING_TIMEOUTS_MAX`]. A held one will never be committed. The outcome of a sent
     /// one is unknown, because its message may be lost or late.
     pub(super) fn expire_proposals(&mut self, out: &mut Vec<ConsensusEffect>) {
         let now = self.now;
         let limit = self.settings.election_timeout * PENDING_TIMEOUTS_MAX;
-        let is_over = |held: &mut Held| held.since.is_some_and(|since| now.since(since) >= limit);
-        while let Some(held) = self.proposals.held.pop_front_if(is_over) {
+        while self.proposals.oldest_held().is_some_and(|since| now.since(since) >= limit) {
+            let held = self.proposals.held.pop_front().expect("it is the oldest");
             out.push(self.proposals.reject(held.request(), held.waiter, RequestError::NoLeader));
         }
         while let Some(oldest) = self.proposals.sent.first_entry() {
-            if now.since(oldest.get().since) < limit {
+            if oldest.get().waiter.is_some() || now.since(oldest.get().since) < limit {
                 break;
             }
             let (request, sent) = oldest.remove_entry();
@@ -458,11 +468,14 @@ impl Consensus {
         mut is_over: impl FnMut(Monotonic) -> bool,
     ) -> Vec<(RequestId, Waiter, RequestError)> {
         let led_term = self.shared.leader.map(|_| self.shared.term);
+        let (now, limit) = (self.shared.now, self.shared.settings.election_timeout * PENDING_TIMEOUTS_MAX);
         let Proposals { held, sent, waiters, .. } = &mut self.shared.proposals;
         let mut expired = Vec::new();
         held.retain(|held| {
             let over = held.waiter.filter(|waiter| is_over(waiter.deadline));
-            expired.extend(over.map(|waiter| (held.request(), waiter, RequestError::TimedOut)));
+            let has_waited = held.since.is_some_and(|since| now.since(since) >= limit);
+            let error = if has_waited { RequestError::NoLeader } else { RequestError::TimedOut };
+            expired.extend(over.map(|waiter| (held.request(), waiter, error)));
             over.is_none()
         });
         for (request, sent) in sent {

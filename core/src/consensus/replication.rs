@@ -22,6 +22,7 @@ use crate::types::{LogId, LogIndex, MemberId, Monotonic, SegmentId};
 use crate::wal::{Location, Planner};
 use alloc::{collections::VecDeque, vec::Vec};
 use bytes::Bytes;
+use core::time::Duration;
 
 /// How the leader sends to a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,9 +47,11 @@ pub(super) struct Progress {
     /// The last entry of a probe that got no answer. The leader has sent an empty append to ask whether the
     /// member has this entry.
     pub(super) asked: Option<LogIndex>,
-    /// Last index and size of each unacknowledged append. Bounded by `inflight_appends` and `inflight_bytes`.
-    inflight: VecDeque<(LogIndex, usize)>,
+    /// The unacknowledged appends. Bounded by `inflight_appends` and `inflight_bytes`.
+    inflight: VecDeque<Inflight>,
     inflight_bytes: usize,
+    /// When the last acknowledged append left, and how long its acknowledgement took.
+    pub(super) stored: (Monotonic, Duration),
     /// The last commit index sent.
     pub(super) commit_sent: LogIndex,
     /// Whether to send an append, even an empty one, which will show whether earlier ones were lost.
@@ -63,6 +66,13 @@ pub(super) struct Progress {
     pub(super) heard: Monotonic,
     /// The connection of the member has closed since then.
     pub(super) is_closed: bool,
+}
+
+#[derive(Debug)]
+struct Inflight {
+    last: LogIndex,
+    bytes: usize,
+    sent: Monotonic,
 }
 
 impl Leader {
@@ -120,7 +130,7 @@ impl Leader {
         let last = entries.last().map_or(previous.index, |entry| entry.id.index);
         let bytes = entries.iter().map(Entry::bytes).sum();
         let more = !entries.is_empty();
-        progress.on_sent(last, bytes);
+        progress.on_sent(shared.now, last, bytes);
         progress.asked = probed;
         progress.commit_sent = commit;
         shared.send(peer, RaftMessage::Append { previous, entries, commit, round }, out);
@@ -175,7 +185,7 @@ impl Leader {
             return shared.report_invalid(from, "acknowledged entries that were never sent", out);
         }
         let waited = progress.waits_for_snapshot();
-        progress.on_matched(matched);
+        progress.on_matched(shared.now, matched);
         if waited && !progress.waits_for_snapshot() {
             out.push(ConsensusEffect::State(ToStateHalf::StopSnapshot(from)));
         }
@@ -274,6 +284,7 @@ impl Progress {
             asked: None,
             inflight: VecDeque::new(),
             inflight_bytes: 0,
+            stored: Default::default(),
             commit_sent: LogIndex::default(),
             probe_due: false,
             reading: None,
@@ -288,9 +299,15 @@ impl Progress {
         matches!(self.state, ProgressState::Probe { .. })
     }
 
+    /// How long the member takes to store entries, as far as the leader can tell now.
+    pub(super) fn delay(&self, now: Monotonic) -> Duration {
+        let waits = self.inflight.front().map_or(Duration::ZERO, |append| now.since(append.sent));
+        waits.max(self.stored.1)
+    }
+
     /// The last entry of the unanswered probe.
     pub(super) fn probed(&self) -> Option<LogIndex> {
-        self.inflight.back().filter(|_| self.is_probing()).map(|(last, _)| *last)
+        self.inflight.back().filter(|_| self.is_probing()).map(|append| append.last)
     }
 
     /// Sends nothing before the next sign of life.
@@ -317,21 +334,22 @@ impl Progress {
         }
     }
 
-    pub(super) fn on_matched(&mut self, matched: LogIndex) {
+    pub(super) fn on_matched(&mut self, now: Monotonic, matched: LogIndex) {
         // An acknowledgement that does not advance `matched` does not show that the member has installed the
         // snapshot.
         if self.waits_for_snapshot() && matched <= self.matched {
             return;
         }
         self.matched = self.matched.max(matched);
-        while let Some((_, bytes)) = self.inflight.pop_front_if(|(last, _)| *last <= matched) {
-            self.inflight_bytes -= bytes;
+        while let Some(append) = self.inflight.pop_front_if(|append| append.last <= matched) {
+            self.inflight_bytes -= append.bytes;
+            self.stored = (append.sent, now.since(append.sent));
         }
         match self.state {
             ProgressState::Probe { .. } | ProgressState::Snapshot { .. } => {
                 self.state = ProgressState::Replicate;
                 // The entries of the probe may still be on their way.
-                let sent = self.inflight.back().map_or(self.matched, |(last, _)| *last);
+                let sent = self.inflight.back().map_or(self.matched, |append| append.last);
                 self.restart_at(sent.next());
             }
             ProgressState::Replicate => {
@@ -368,9 +386,9 @@ impl Progress {
         }
     }
 
-    pub(super) fn on_sent(&mut self, last: LogIndex, bytes: usize) {
+    pub(super) fn on_sent(&mut self, now: Monotonic, last: LogIndex, bytes: usize) {
         if bytes > 0 {
-            self.inflight.push_back((last, bytes));
+            self.inflight.push_back(Inflight { last, bytes, sent: now });
             self.inflight_bytes += bytes;
         }
         match &mut self.state {
@@ -403,10 +421,10 @@ impl Progress {
 
     #[cfg(any(debug_assertions, feature = "test-hooks"))]
     pub(super) fn check_invariants_after_flush(&self) {
-        assert!(self.inflight.front().is_none_or(|of| of.0 > self.matched), "a stale window: {self:?}");
+        assert!(self.inflight.front().is_none_or(|of| of.last > self.matched), "a stale window: {self:?}");
         assert!(self.read.first().is_none_or(|of| of.id.index == self.next), "stale entries: {self:?}");
         if matches!(self.state, ProgressState::Replicate) {
-            let sent = self.inflight.back().map_or(self.matched, |of| of.0);
+            let sent = self.inflight.back().map_or(self.matched, |of| of.last);
             assert_eq!(self.next.previous(), sent, "a gap: {self:?}");
         }
     }

@@ -3,8 +3,8 @@
 
 use super::{
     ConsensusEffect, Envelope, LeaderCounts, Message, Role, Room, Settings, cluster_clock::ClusterClock,
-    durability::Durability, log_check::LogCheck, log_tail::Log, membership::Membership, proposal::Proposals,
-    read_index::Reads,
+    durability::Durability, election::Campaign, log_check::LogCheck, log_tail::Log, membership::Membership,
+    proposal::Proposals, read_index::Reads,
 };
 use crate::types::entry::{Configuration, MemberHistory};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, Term, WallMs};
@@ -34,6 +34,7 @@ pub(super) struct Shared {
     pub(super) ask_again_at: Monotonic,
     /// The term that the last campaign has asked for.
     pub(super) campaign_term: Term,
+    pub(super) campaign: Campaign,
     /// Since its restart, this member has neither followed a leader nor started a term. Its disk may be an old one.
     pub(super) may_reuse_term: bool,
     pub(super) log: Log,
@@ -69,6 +70,7 @@ pub(super) struct Shared {
     /// received another state.
     pub(super) has_no_state: bool,
     pub(super) log_check: LogCheck,
+    pub(super) purge: Option<super::purge::Purge>,
 }
 
 /// The content of the last `RoleChanged`.
@@ -182,16 +184,18 @@ impl Shared {
         self.durability.record(&Record::HardState { term: self.term, vote: self.vote });
     }
 
-    /// Sets a new random election timeout in [T, 1.5 T) (Raft §5.2). A sole voter campaigns at once.
+    /// Sets a new random election timeout in [T, 1.5 T) (Raft §5.2), or a later one with a backoff. A sole voter
+    /// campaigns at once.
     pub(super) fn rearm(&mut self) {
         let timeout = self.settings.election_timeout;
         let configuration = self.membership.current();
         let alone = configuration.outgoing.is_empty()
             && configuration.voters.len() == 1
             && configuration.is_voter(self.settings.member);
-        let earliest = self.now + timeout + self.campaign_delay();
+        let backoff = self.backoff();
+        let earliest = self.now + timeout + self.campaign_delay() + backoff + self.rival_lead();
         // With equal timeouts, the followers would campaign together and split the vote again and again.
-        self.election_at = if alone { self.now } else { earliest + self.draw_below(timeout / 2) };
+        self.election_at = if alone { self.now } else { earliest + self.draw_below(timeout / 2 + backoff) };
     }
 
     pub(super) fn draw_below(&mut self, limit: Duration) -> Duration {

@@ -1,5 +1,5 @@
 //! A leader that cannot do its work gives up the lead, but only if other members can do it. Trouble that all
-//! members share, such as a command that takes seconds to apply, causes no election.
+//! members share, such as slow disks or a command that takes seconds to apply, causes no election.
 
 use super::{
     Consensus, ConsensusEffect, Room, Trouble,
@@ -21,6 +21,12 @@ const LOW_DISK_HEARTBEATS: u32 = 3;
 const DOUBLINGS_MAX: u32 = 4;
 /// Election timeouts for which a member remembers that it could not commit. Only a leader can notice that.
 const REMEMBER_TIMEOUTS: u32 = 60;
+/// Election timeouts from which on a write is stalled, however slow its disk has been. A follower must report that
+/// before its leader blames the network, see [`Trouble::CommitStalls`].
+const SLOW_WRITE_TIMEOUTS: u32 = PENDING_TIMEOUTS_MAX - 1;
+/// On one disk, a write can take this many times as long as another: it may wait for a running sync, and begin a
+/// segment.
+const WRITE_SPREAD: u32 = 4;
 
 impl Shared {
     /// How long a committed entry has been waiting to be applied.
@@ -33,6 +39,18 @@ impl Shared {
         if self.applied >= self.health.apply_goal.index {
             self.health.apply_goal = Milestone { index: self.delivered, at: self.now };
         }
+    }
+
+    /// The longest write that counts as slow, and not as stalled.
+    pub(super) fn slow_write_max(&self) -> Duration {
+        self.settings.election_timeout * SLOW_WRITE_TIMEOUTS
+    }
+
+    /// Whether a write takes far longer than this disk has needed before. A disk that is always slow is no reason
+    /// to leave the lead with an ill member.
+    pub(super) fn is_disk_stalled(&self) -> bool {
+        let limit = (self.durability.latency() * WRITE_SPREAD).clamp(self.lag_max(), self.slow_write_max());
+        self.durability.oldest_write().is_some_and(|begun| self.now.since(begun) > limit)
     }
 
     /// The reason why this member should not lead, in any role.
@@ -101,6 +119,22 @@ impl Leader {
             return Some(Trouble::LowDisk);
         }
         (is_able(successor) && shared.apply_lag() >= shared.lag_max()).then_some(Trouble::ApplyStalls)
+    }
+
+    /// Whether a write of this member is stalled, and the others have proved that they can do without it: a quorum of
+    /// them has quickly stored entries that left well after the stall began. An earlier entry would prove nothing,
+    /// because their disks may have stalled a moment later.
+    pub(super) fn others_store_faster(&self, shared: &Shared) -> bool {
+        let Some(begun) = shared.durability.oldest_write() else { return false };
+        let stall = shared.now.since(begun);
+        let is_faster = |id| {
+            self.peers.get(&id).is_some_and(|peer| {
+                peer.matched > shared.durability.durable()
+                    && peer.stored.0 >= begun + shared.lag_max()
+                    && peer.delay(shared.now) * (2 * WRITE_SPREAD) < stall
+            })
+        };
+        stall > shared.settings.election_timeout && quorum::reached(shared.configuration(), is_faster)
     }
 
     /// Whether a member gets no entries, because its disk is full and the others are a quorum.

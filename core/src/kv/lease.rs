@@ -12,18 +12,21 @@
 //! ```
 //!
 //! **No lease expires early.** A keepalive gets its reply only after two steps. First, a quorum confirms that
-//! this member leads, in a read round that started after the keepalive arrived. Second, the state is applied
-//! up to that round's index. So any later leader was elected after the keepalive arrived, and every lease
+//! this member leads, in a read round that started after the keepalive arrived. Second, the entries about its
+//! lease are applied up to that round's index. So any later leader was elected after the keepalive arrived, and every lease
 //! gets its full TTL from that election on. A lease with a checkpoint gets only the remaining time of the
 //! checkpoint; a renewal therefore clears the checkpoint *first*, through the log. An `Expire` entry names a
 //! term and the grant that created the lease, and is valid only for these. Only the leader of that term
 //! appends the entry; it is never forwarded. So a deposed leader cannot expire a lease that a later leader
 //! renewed. Keepalives wait for pending log entries of their lease.
 //!
+//! **A slow server costs no lease.** A keepalive waits for no unrelated entry, and its lease does not expire while it
+//! waits.
+//!
 //! **No lease expires late**, except for a delay while the cluster has no leader. Checkpoints prevent long
 //! leases from starting over at each election.
 //!
-//! A new leader does nothing with leases before it has applied an entry of its own term, because only then is
+//! A new leader expires no lease before it has applied an entry of its own term, because only then is
 //! its table of leases complete.
 
 mod attached;

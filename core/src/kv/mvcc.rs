@@ -39,6 +39,7 @@
 //! [`crate::machine::View`]. A read finds cells in the index and then fetches the key-value of each cell:
 //! from memory if it is cached, else from the revision table.
 
+pub(crate) mod allowance;
 mod cleaning;
 pub(crate) mod cost;
 pub(crate) mod deletion;
@@ -63,6 +64,7 @@ pub(crate) mod unread;
 
 pub use cleaning::{Cleaning, CleaningLimits, Part, Rewrite};
 pub use hash::RunningHash;
+pub use index::Tombstones;
 pub use meter::{Meter, at_once};
 pub use row::{EncodedKeyValue, KeyValue, KeyValueRef, StoredKeyValue};
 pub use unread::{Claim, Unread};

@@ -287,7 +287,7 @@ impl<R: StateReader> Applier<R> {
             Command::LeaseCheckpoint(checkpoint) => Ok(self.checkpoint_leases(checkpoint, id)),
             Command::Auth(change) => Ok(self.change_auth(change)?),
             Command::BumpRevision(bump) => Ok(self.bump_revision(*bump)?),
-            Command::Lineage(step) => Ok(self.change_lineage(step)),
+            Command::Lineage(step) => Ok(self.change_lineage(step)?),
             Command::FinalizeUpgrade(level) => {
                 self.change_levels(|levels, members| levels.finalize(*level, members));
                 Ok(Reply::Published)
@@ -399,13 +399,18 @@ impl<R: StateReader> Applier<R> {
         self.compact(Compact { revision: bumped, physical: false })
     }
 
-    fn change_lineage(&mut self, step: &LineageStep) -> Reply {
+    fn change_lineage(&mut self, step: &LineageStep) -> Result<Reply, ApplyError> {
         if let Some(next) = self.lineage.after(step, self.store.revision) {
             self.write_small(|_, batch| tables::LINEAGE.write(&next, batch));
             self.lineage = Arc::new(next);
             self.has_new_history = true;
+            if let LineageStep::DrawAt(.., revision) = step
+                && *revision > self.store.revision
+            {
+                self.bump_revision(BumpRevision { revisions: revision.0 - self.store.revision.0 })?;
+            }
         }
-        Reply::Published
+        Ok(Reply::Published)
     }
 
     fn change_alarm(&mut self, AlarmChange { alarm, active }: AlarmChange) -> Reply {

@@ -2,6 +2,7 @@
 
 use super::tables::{self, Tables};
 use crate::kv::lease::table::LeaseTable;
+use crate::kv::mvcc::allowance::Allowance;
 use crate::kv::mvcc::index_log::IndexLog;
 use crate::kv::mvcc::scrub::Scrub;
 use crate::kv::mvcc::stop::Stop;
@@ -18,9 +19,10 @@ const PROGRESS_ROWS: usize = 4_096;
 pub(super) fn open_store<R: StateReader>(
     reader: R,
     tables: &Tables,
+    allowance: &Allowance,
 ) -> Result<(Store<R>, IndexLog), ReadFailed> {
     let revisions = (tables.applied.revision, tables.imported_through);
-    let (mut index_log, index, size) = IndexLog::load(&reader, tables.checkpoint, revisions)?;
+    let (mut index_log, index, size) = IndexLog::load(&reader, tables.checkpoint, revisions, allowance)?;
     let leases = LeaseTable::of(tables::read_leases(&reader)?);
     let mut store = Store::new(reader);
     store.index = index;
@@ -28,7 +30,9 @@ pub(super) fn open_store<R: StateReader>(
     store.leases = leases;
     (store.revision, store.imported_through) = revisions;
     store.compact_revision = tables.compact_revision;
-    index_log.note_removed(store.compact(tables.compact_revision, usize::MAX, u64::MAX));
+    let loaded_bytes = store.index_bytes();
+    let removed = store.compact(tables.compact_revision, usize::MAX, u64::MAX);
+    index_log.note_removed(removed, loaded_bytes.saturating_sub(store.index_bytes()));
     store.resume()?;
     Ok((store, index_log))
 }

@@ -5,6 +5,7 @@ use super::opening::open_store;
 use super::tables::Tables;
 use super::{Machine, MachineInput, MachineSettings, View};
 use crate::command::{BumpRevision, DeleteRange};
+use crate::kv::mvcc::allowance::Allowance;
 use crate::kv::mvcc::row::Row;
 use crate::kv::mvcc::store::Store;
 use crate::storage::{ReadFailed, StateReader};
@@ -25,7 +26,7 @@ impl<R: StateReader> Rescue<R> {
     /// The index is damaged, or cannot be read.
     pub fn open(reader: R) -> Result<Self, ReadFailed> {
         let tables = Tables::load(&reader)?;
-        Ok(Self(open_store(reader, &tables)?.0))
+        Ok(Self(open_store(reader, &tables, &Allowance::unlimited())?.0))
     }
 
     /// The needed rows with these ids, in order, each with its usual length. Visits the whole index.
@@ -58,13 +59,13 @@ impl<R: StateReader> Machine<R> {
         reader: R,
         entries: &[Entry],
     ) -> Result<(Arc<View<R>>, Vec<Bytes>), ReadFailed> {
-        let mut machine = Self::open_unchecked(settings.clone(), reader.clone())?;
+        let mut machine = Self::open_unchecked(settings.clone(), reader.clone(), &Allowance::unlimited())?;
         machine.step(MachineInput::Apply(entries.into()), &mut Vec::new());
         if machine.failed {
             // The entry that needs a lost value has left the state half changed.
             let applied = entries.partition_point(|entry| entry.id.index <= machine.applied().index);
             drop(machine);
-            machine = Self::open_unchecked(settings, reader)?;
+            machine = Self::open_unchecked(settings, reader, &Allowance::unlimited())?;
             machine.step(MachineInput::Apply(entries[..applied].into()), &mut Vec::new());
         }
         let store = &machine.applier.store;

@@ -3,10 +3,12 @@
 use super::tables::{self, Tables};
 use super::{Machine, MachineSettings};
 use crate::consensus::Snapshot;
+use crate::kv::mvcc::allowance::Allowance;
 use crate::kv::mvcc::index::Index;
-use crate::storage::{Position, ReadFailed, StateReader, WriteBatch, rows};
+use crate::storage::{Position, ReadFailed, StateReader, Table, WriteBatch, rows};
 use crate::types::{Incarnation, LogId, RequestId, SnapshotId};
 use alloc::sync::Arc;
+use core::ops::ControlFlow;
 
 /// The content of a state directory that a snapshot is being received into.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -95,10 +97,25 @@ impl<R: StateReader> Machine<R> {
             && !self.is_diverged()
     }
 
-    /// Opens another store with the settings of this machine.
-    pub(crate) fn open_another(&self, reader: R) -> Result<Self, ReadFailed> {
+    /// Opens another store with the settings of this machine. Gives up as soon as that exceeds the allowance.
+    pub(crate) fn open_another(&self, reader: R, allowance: &Allowance) -> Result<Self, ReadFailed> {
+        // These rows have the leases, the users and the v2 tree, which count twice in `StateSize::memory_bytes`.
+        let mut other_bytes = 0;
+        reader.scan(Table::Meta, &[], &[], &mut |key, value| {
+            other_bytes += (key.len() + value.len()) as u64;
+            ControlFlow::Continue(())
+        })?;
+        allowance.take(2 * other_bytes)?;
         let (member, incarnation) = self.applier.own_requests;
-        Self::open(MachineSettings { member, incarnation, limits: self.limits }, reader)
+        let settings = MachineSettings { member, incarnation, limits: self.limits };
+        let machine = Self::open_within(settings, reader, allowance)?;
+        allowance.correct(machine.view.state_size().memory_bytes)?;
+        Ok(machine)
+    }
+
+    /// Whether the state has become clearly smaller than a snapshot, and no work is left that makes it smaller still.
+    pub(crate) fn has_shrunk_since(&self, snapshot: &Snapshot) -> bool {
+        snapshot.exceeds(self.view.snapshot_bytes()) && !self.has_background_work()
     }
 
     /// Takes over requests from the machine that this one replaces, if they were applied there but have no

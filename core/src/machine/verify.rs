@@ -3,6 +3,7 @@
 use super::opening::{check_rows, open_store};
 use super::tables::Tables;
 use crate::command::MemberAttributes;
+use crate::kv::mvcc::allowance::Allowance;
 use crate::kv::mvcc::revision_id::first_of;
 use crate::storage::{ReadFailed, StateReader, Table, revision_key};
 use crate::types::entry::Configuration;
@@ -42,7 +43,7 @@ pub fn verify<R: StateReader>(
 ) -> Result<StoreSummary, ReadFailed> {
     let tables = Tables::load(reader)?;
     SpaceWriter::open(reader)?;
-    let (store, _) = open_store(reader.clone(), &tables)?;
+    let (store, _) = open_store(reader.clone(), &tables, &Allowance::unlimited())?;
     check_last_row(reader, store.revision)?;
     check_rows(&store, &mut |bytes| {
         progress(bytes);

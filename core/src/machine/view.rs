@@ -252,6 +252,14 @@ impl<R: StateReader> View<R> {
         self.v2.index(self.v2_fresh_index())
     }
 
+    /// Whether the log may have data of clients that this state no longer has. Only v3 keys have a history.
+    #[must_use]
+    pub fn may_have_dropped_data(&self) -> bool {
+        self.compact_revision() > Revision(0)
+            || self.v2_index() != self.v2_fresh_index()
+            || self.auth().revision() != Auth::default().revision()
+    }
+
     /// Changes of the v2 tree since this state was opened, for metrics.
     #[must_use]
     pub const fn v2_counts(&self) -> v2::Counts {
@@ -297,16 +305,14 @@ impl<R: StateReader> View<R> {
         let in_pieces = ROWS_BYTES_MAX + 2 * self.store.index_bytes();
         let keys = self.store.size.key_bytes + self.store.index.sum().count * COPY_OVERHEAD_BYTES;
         let has_peers = self.configuration().peer_urls.len() > 1;
-        // No delete copies these leaves. If they counted in full, a delete of all keys could not end a shortage:
-        // its tombstones leave only with a compaction at a later revision, which needs a put.
-        let needless_reserve = self.store.index.marks().memory.emptied_bytes / 5 * 3;
         StateSize {
             stored_bytes: self.size_bytes(),
             // Other rows get a tombstone each, and are then merged.
             deletion_bytes: (COPIES * keys).min(in_pieces) + 2 * self.other_bytes(),
             snapshot_bytes: has_peers.then(|| self.snapshot_bytes()),
-            memory_bytes: self.store.index_bytes() - needless_reserve + 2 * self.other_bytes(),
+            memory_bytes: self.store.index_bytes() + 2 * self.other_bytes(),
             kept_bytes: self.store.kept_bytes,
+            ..StateSize::default()
         }
     }
 
@@ -614,7 +620,10 @@ pub fn check_and_prepare<R: StateReader>(
     view.check_cost(command)?;
     let [kept_bytes, _] = view.check_sizes(command)?;
     let mut prepared = prepare(caller, command);
-    prepared.growth_bytes += kept_bytes;
+    if kept_bytes > 0 {
+        prepared.growth_bytes += kept_bytes;
+        prepared.kept_bytes = cost::kept_bytes(&view.store, command);
+    }
     if prepared.command.len() > COMMAND_BYTES { Err(RequestError::RequestTooLarge) } else { Ok(prepared) }
 }
 

@@ -5,8 +5,8 @@
 //! |---|---|
 //! | a quorum has this member's digest | this member's state is right |
 //! | a quorum has another digest | this member has diverged: it needs another member's state |
-//! | no quorum agrees, though all voters have answered or time is up | the CORRUPT alarm is raised |
-//! | anything else | wait for more digests |
+//! | no quorum agrees, though all voters have answered or are silent | the CORRUPT alarm is raised |
+//! | anything else | wait for more digests, and ask for them |
 //!
 //! So a diverged member can never stop a correct one, and no member has to send its decision to the others.
 //!
@@ -26,6 +26,12 @@ use core::time::Duration;
 /// Maximum number of digests kept per member, the newest ones. A member that is further behind is compared
 /// once it has caught up.
 pub(crate) const KEPT_MAX: usize = 16;
+
+/// A voter is silent if it has sent no digest during this many repetitions of this member's.
+const SILENT_REPEATS: u64 = 3;
+/// A dispute ends with the alarm after this many repetitions, even if a voter that has not answered is alive. That voter
+/// may be stuck, and meanwhile two members serve different data.
+const DISPUTED_REPEATS_MAX: u64 = 30;
 
 /// When members compare their states.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +69,13 @@ pub enum DigestEvent {
     Unreadable(String),
 }
 
+/// The next step in a dispute that no quorum has decided.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Dispute {
+    AskAgain,
+    GiveUp(DigestOf),
+}
+
 #[derive(Debug)]
 pub(super) struct Agreement {
     member: MemberId,
@@ -81,8 +94,11 @@ pub(super) struct Agreement {
     pub rested_at: LogIndex,
     /// The earliest time to ask for the alarm again.
     pub alarm_at: Monotonic,
-    /// Whether another voter's digest differed at the last repetition, while no quorum had this member's.
-    pub was_disputed: bool,
+    /// The number of repetitions so far, and its value at the last digest of each member.
+    repeats: u64,
+    heard: BTreeMap<MemberId, u64>,
+    /// The repetitions in a row at which another voter's digest differed, while no quorum had this member's.
+    disputed_repeats: u64,
     /// The revision at which this member twice failed to read its keys.
     pub unreadable: Option<Revision>,
 }
@@ -99,7 +115,9 @@ impl Agreement {
             repeat_at: now + limits.repeat,
             rested_at: LogIndex::default(),
             alarm_at: Monotonic::default(),
-            was_disputed: false,
+            repeats: 0,
+            heard: BTreeMap::new(),
+            disputed_repeats: 0,
             unreadable: None,
         }
     }
@@ -116,6 +134,8 @@ impl Agreement {
         let own = self.member;
         self.digests.retain(|member, _| *member == own || configuration.contains(*member));
         self.diverged.retain(|member| configuration.contains(*member));
+        self.heard.retain(|member, _| configuration.contains(*member));
+        self.heard.insert(from, self.repeats);
         let digests = self.digests.entry(from).or_default();
         digests.insert(of, digest);
         let same = || digests.keys().filter(|other| other.is_of_log() == of.is_of_log());
@@ -200,6 +220,22 @@ impl Agreement {
         differing.map(|(of, _)| *of).filter(|of| !is_settled(*of)).find(|of| !is_quorum(*of))
     }
 
+    /// Counts a repetition of this member's digests. The alarm stops all writes, so a lost or late digest must not
+    /// raise it.
+    pub fn on_repeat(&mut self, configuration: &Configuration) -> Option<Dispute> {
+        self.repeats += 1;
+        let disputed = self.disputed(configuration);
+        self.disputed_repeats = disputed.map_or(0, |_| self.disputed_repeats + 1);
+        let of = disputed?;
+        let may_answer = |voter: &MemberId| {
+            let has_answered = self.digests.get(voter).is_some_and(|digests| digests.contains_key(&of));
+            !has_answered && self.repeats - self.heard.get(voter).copied().unwrap_or(0) <= SILENT_REPEATS
+        };
+        let waits = configuration.voters.union(&configuration.outgoing).any(may_answer);
+        let repeats_max = if waits { DISPUTED_REPEATS_MAX } else { 1 };
+        Some(if self.disputed_repeats > repeats_max { Dispute::GiveUp(of) } else { Dispute::AskAgain })
+    }
+
     fn decide(&self, of: DigestOf, configuration: &Configuration) -> Option<DigestEvent> {
         let digest_of = |member: MemberId| self.digests.get(&member)?.get(&of).copied();
         let own = digest_of(self.member)?;
@@ -234,7 +270,7 @@ impl Agreement {
         self.digests.remove(&self.member);
         self.diverged.clear();
         self.confirmed = [None; 2];
-        self.was_disputed = false;
+        self.disputed_repeats = 0;
         self.unreadable = None;
         self.repeat_at = now + self.limits.repeat;
     }
@@ -399,6 +435,22 @@ mod tests {
         assert_eq!(agreement.add(MemberId(2), keys(7), 1, &three), None, "it is behind");
         assert_eq!(agreement.add(MemberId(2), DigestOf::Log(LogIndex(8)), 1, &three), None);
         assert_eq!(agreement.add(MemberId(2), keys(7), 1, &three), Some(DigestEvent::Diverged(keys(7))));
+    }
+
+    #[test]
+    fn a_dispute_waits_for_a_living_voter_but_not_for_ever() {
+        let three = configuration(&[1, 2, 3], &[]);
+        let repeats_until_alarm = |is_alive: bool| {
+            let mut agreement = after_a_repair(&[1]);
+            (1..).find(|_| {
+                if is_alive {
+                    agreement.add(MemberId(3), DigestOf::Log(LogIndex(9)), 9, &three);
+                }
+                agreement.on_repeat(&three) == Some(Dispute::GiveUp(keys(1)))
+            })
+        };
+        assert_eq!(repeats_until_alarm(false), Some(SILENT_REPEATS + 1));
+        assert_eq!(repeats_until_alarm(true), Some(DISPUTED_REPEATS_MAX + 1));
     }
 
     #[test]

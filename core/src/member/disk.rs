@@ -6,13 +6,14 @@
 //! | too little for a snapshot of its state | has reached its default quota |
 //! | below the reserve | gives up the lead to a member with room |
 //! | critical | accepts a last few puts, and then stays behind |
-//! | below [`EXHAUSTED_BYTES`] | keeps new rows in memory, and leaves the state store as it is |
+//! | too little for the next rows and [`EXHAUSTED_BYTES`] | keeps them in memory, and leaves the state store as it is |
 //!
-//! The memory of the index follows the same steps, see [`index_quota_bytes`].
+//! The memory of the index follows the same steps, see [`super::index_memory`].
 //!
 //! The cluster rejects puts only if no quorum has room, see [`crate::consensus::Consensus::voter_without_room`].
 
-use crate::consensus::{DiskShortage, Room, ShortageKind};
+use super::index_memory::IndexMemory;
+use crate::consensus::{DiskShortage, Room, ShortageKind, Snapshot};
 use crate::machine::StateSize;
 use crate::types::{Monotonic, SnapshotId};
 use core::time::Duration;
@@ -33,17 +34,18 @@ const COPIES: u64 = 3;
 /// A follower accepts at least this size of puts on a critical disk. If all disks are full, the last puts before
 /// the alarm must pass, because the deletes come after them.
 const LAST_PUTS_BYTES: u64 = 64 << 10;
+/// No ordinary put writes more, so the reserve does not expect more from each request.
+const USUAL_WRITE_BYTES: u64 = 2 << 20;
 /// The excess of a failed snapshot fades to a third within this many measurements. Another program may have caused it.
 const EXCESS_MEASUREMENTS: u64 = 600;
 /// A rejected snapshot is no longer needed if it is not offered again within this time.
 const OFFER_TIME: Duration = Duration::from_secs(3);
 
-/// The size at which the index has reached the reserve of its memory. A delete of all keys copies the index and
-/// adds a tombstone to each key, while readers still have the original.
-#[must_use]
-pub const fn index_quota_bytes(memory_bytes: u64) -> u64 {
-    memory_bytes / 5 * 2
-}
+// The simulator shrinks the constants of this module together with its disks.
+#[cfg(feature = "test-hooks")]
+use crate::knobs::on_small_disk as scaled;
+#[cfg(not(feature = "test-hooks"))]
+use core::convert::identity as scaled;
 
 /// The space of one file system.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,11 +63,11 @@ impl FileSystem {
     /// The reserve of an empty store.
     #[must_use]
     pub fn least_reserve(self) -> u64 {
-        (self.total_bytes / 3).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES)
+        (self.total_bytes / 3).clamp(scaled(RESERVE_BYTES_MIN), scaled(RESERVE_BYTES))
     }
 
     fn critical_bytes(self) -> u64 {
-        CRITICAL_BYTES.min(self.least_reserve() / 2)
+        scaled(CRITICAL_BYTES).min(self.least_reserve() / 2)
     }
 }
 
@@ -122,7 +124,7 @@ struct Headroom {
 impl Headroom {
     /// The free space that ends a shortage. With the margin, the next few writes do not begin another.
     fn ample_bytes(self) -> u64 {
-        self.reserve_bytes + self.reserve_bytes.min(RESERVE_BYTES) / 4
+        self.reserve_bytes + self.reserve_bytes.min(scaled(RESERVE_BYTES)) / 4
     }
 
     fn is_short(self, was_short: bool) -> bool {
@@ -136,8 +138,7 @@ pub(super) struct DiskGuard {
     space: DiskSpace,
     pub size: StateSize,
     has_default_quota: bool,
-    /// See [`super::MemberSettings::index_bytes`].
-    index_bytes: u64,
+    pub memory: IndexMemory,
     /// Size of the entries that arrived before the newest measurement and after the one before it, and of
     /// those that arrived since.
     arrived: [u64; 2],
@@ -148,8 +149,8 @@ pub(super) struct DiskGuard {
     pub stays_behind: bool,
     /// The snapshot that was admitted last, with its size.
     admitted: Option<(SnapshotId, u64)>,
-    /// The free space that the last rejected snapshot needs, and the time of its offer.
-    rejected: Option<(u64, Monotonic)>,
+    /// Why the last snapshot was rejected, and the time of its offer.
+    rejected: Option<(DiskShortage, Monotonic)>,
     /// The space that earlier snapshots needed beyond their announced size.
     excess_bytes: u64,
 }
@@ -160,7 +161,7 @@ impl DiskGuard {
             space: DiskSpace::UNLIMITED,
             size: StateSize::default(),
             has_default_quota,
-            index_bytes,
+            memory: IndexMemory::new(index_bytes),
             arrived: [0; 2],
             room: Room::Enough,
             last_puts_bytes: None,
@@ -176,7 +177,9 @@ impl DiskGuard {
         self.arrived = [self.arrived[1], 0];
         self.excess_bytes -= self.excess_bytes.div_ceil(EXCESS_MEASUREMENTS);
         self.rejected.take_if(|(_, offered)| now.since(*offered) >= OFFER_TIME);
-        if !self.is_critical() {
+        if self.size.is_stalled {
+            self.stays_behind = true;
+        } else if !self.is_critical() {
             self.last_puts_bytes = None;
             self.stays_behind = false;
         }
@@ -193,29 +196,8 @@ impl DiskGuard {
         self.size = size;
     }
 
-    /// The size of the index at which a shortage of this kind begins.
-    const fn index_threshold(&self, kind: ShortageKind) -> u64 {
-        let eighth = index_quota_bytes(self.index_bytes) / 8;
-        match kind {
-            ShortageKind::NearReserve | ShortageKind::NoRoomForRepair => 6 * eighth,
-            // With the margin, the next few writes do not begin another shortage.
-            ShortageKind::BelowReserve if matches!(self.room, Room::Low | Room::Full) => 7 * eighth,
-            ShortageKind::BelowReserve => 8 * eighth,
-            ShortageKind::StaysBehind | ShortageKind::SnapshotTooLarge => 12 * eighth,
-        }
-    }
-
-    const fn lacks_memory(&self, kind: ShortageKind) -> bool {
-        self.size.memory_bytes > self.index_threshold(kind)
-    }
-
-    fn memory_shortage(&self) -> Option<DiskShortage> {
-        let kinds = [ShortageKind::StaysBehind, ShortageKind::BelowReserve, ShortageKind::NearReserve];
-        let kind =
-            kinds.into_iter().skip((!self.stays_behind).into()).find(|kind| self.lacks_memory(*kind))?;
-        let [free_bytes, needed_bytes] = [self.size.memory_bytes, self.index_threshold(kind)]
-            .map(|used_bytes| self.index_bytes.saturating_sub(used_bytes));
-        Some(DiskShortage { is_memory: true, kind, free_bytes, needed_bytes })
+    fn was_low(&self) -> bool {
+        self.room <= Room::Low
     }
 
     const fn unwritten_bytes(&self, more_bytes: usize) -> u64 {
@@ -229,7 +211,7 @@ impl DiskGuard {
         };
         self.room = if self.stays_behind {
             Room::Full
-        } else if lacks(self.size.deletion_bytes, Room::Low) || self.lacks_memory(ShortageKind::BelowReserve)
+        } else if lacks(self.size.deletion_bytes, Room::Low) || self.memory.is_low(self.size, self.was_low())
         {
             Room::Low
         } else if self.has_default_quota && lacks(self.size.repair_bytes(), Room::AtQuota) {
@@ -242,19 +224,24 @@ impl DiskGuard {
 
     /// The shortage at the last [`Self::judge`].
     pub fn shortage(&self) -> Option<DiskShortage> {
-        // If both are equally severe, this returns the last.
-        self.memory_shortage().into_iter().chain(self.disk_shortage()).max_by_key(|shortage| shortage.kind)
+        let of_memory = self.memory.shortage(self.size, self.was_low(), self.stays_behind);
+        // With room for the log, a member that stays behind may need no snapshot.
+        let of_snapshot = self.rejected.map(|(shortage, _)| shortage).filter(|_| !self.stays_behind);
+        // Of equally severe ones, this returns the last.
+        [of_memory, self.disk_shortage(), of_snapshot]
+            .into_iter()
+            .flatten()
+            .max_by_key(|shortage| shortage.kind)
     }
 
     fn disk_shortage(&self) -> Option<DiskShortage> {
         let [plain, repair] =
             [self.size.deletion_bytes, self.size.repair_bytes()].map(|kept| self.space.headroom(kept, 0));
-        let is_only_memory = !plain.is_short(true) && self.lacks_memory(ShortageKind::BelowReserve);
+        let is_only_memory = !plain.is_short(true) && self.memory.is_low(self.size, self.was_low());
         let room = if is_only_memory { Room::Enough } else { self.room };
-        let (kind, free_bytes, needed_bytes) = match (self.rejected, room) {
-            (Some((needed, _)), _) => (ShortageKind::SnapshotTooLarge, self.space.state.free_bytes, needed),
-            (_, Room::Full) => (ShortageKind::StaysBehind, plain.free_bytes, plain.ample_bytes()),
-            (_, Room::Low) => (ShortageKind::BelowReserve, plain.free_bytes, plain.ample_bytes()),
+        let (kind, free_bytes, needed_bytes) = match room {
+            Room::Full => (ShortageKind::StaysBehind, plain.free_bytes, plain.ample_bytes()),
+            Room::Low => (ShortageKind::BelowReserve, plain.free_bytes, plain.ample_bytes()),
             _ if repair.is_short(self.room == Room::AtQuota) => {
                 (ShortageKind::NoRoomForRepair, repair.free_bytes, repair.ample_bytes())
             }
@@ -275,7 +262,8 @@ impl DiskGuard {
 
     /// Whether the remaining space is needed for deletes and compactions alone.
     fn is_critical(&self) -> bool {
-        self.lacks_memory(ShortageKind::StaysBehind)
+        self.memory.is_critical(self.size)
+            || self.size.is_stalled
             || [(self.space.state, self.size.deletion_bytes), (self.space.wal, 0)].iter().any(
                 |(disk, kept_bytes)| {
                     disk.free_bytes < disk.critical_bytes() + kept_bytes + self.unwritten_bytes(0)
@@ -284,8 +272,22 @@ impl DiskGuard {
     }
 
     /// Whether the next write of the state store may fail.
-    pub const fn is_exhausted(&self) -> bool {
-        self.space.state.free_bytes < EXHAUSTED_BYTES
+    pub fn is_exhausted(&self) -> bool {
+        self.space.state.free_bytes < scaled(EXHAUSTED_BYTES)
+    }
+
+    /// The space for new rows. `None` while no burst can fill the disk before the next measurement.
+    pub fn row_room_bytes(&self) -> Option<u64> {
+        self.log_bytes().map(|_| self.space.state.free_bytes.saturating_sub(scaled(EXHAUSTED_BYTES)))
+    }
+
+    /// Whether a request may write this many bytes of values again.
+    ///
+    /// Its entry is small, so no other member can tell its cost, and no alarm can precede it. Each member proposes
+    /// large writes one at a time. So the disk must have room for such a request from each of the `members`.
+    pub fn admits_kept(&self, bytes: u64, members: usize) -> bool {
+        let needed_bytes = COPIES * bytes * members as u64 + self.space.state.critical_bytes();
+        bytes <= scaled(USUAL_WRITE_BYTES) || needed_bytes < self.space.state.free_bytes
     }
 
     /// Whether the puts of an append fit. `bytes` returns their size.
@@ -296,12 +298,16 @@ impl DiskGuard {
         if !self.is_critical() {
             return true;
         }
-        let free_bytes = self.space.headroom(0, self.unwritten_bytes(0)).free_bytes.min(CRITICAL_BYTES);
+        let free_bytes =
+            self.space.headroom(0, self.unwritten_bytes(0)).free_bytes.min(scaled(CRITICAL_BYTES));
         let bytes = bytes() as u64;
-        if self.stays_behind && !is_committed && free_bytes > EXHAUSTED_BYTES + COPIES * bytes {
+        if self.stays_behind && !is_committed && free_bytes > scaled(EXHAUSTED_BYTES) + COPIES * bytes {
             return true;
         }
-        let left = self.last_puts_bytes.get_or_insert(LAST_PUTS_BYTES.max(free_bytes / 4 / COPIES));
+        let of_memory =
+            if self.memory.is_critical(self.size) { self.memory.last_puts_bytes() } else { u64::MAX };
+        let share_bytes = of_memory.min(free_bytes / 4 / COPIES);
+        let left = self.last_puts_bytes.get_or_insert(scaled(LAST_PUTS_BYTES).max(share_bytes));
         let Some(rest) = left.checked_sub(bytes) else {
             self.stays_behind = true;
             return false;
@@ -315,17 +321,36 @@ impl DiskGuard {
         self.space.state.free_bytes.saturating_sub(self.space.state.critical_bytes() / 2)
     }
 
-    /// Whether a snapshot of this size fits next to the current state. Its offer is repeated during the transfer.
-    pub fn admits_snapshot(&mut self, now: Monotonic, id: SnapshotId, bytes: u64) -> bool {
-        let needed_bytes = bytes.saturating_add(self.excess_bytes);
-        let fits = self.admitted == Some((id, bytes)) || needed_bytes < self.snapshot_room_bytes();
-        if fits {
-            self.admitted = Some((id, bytes));
-            self.rejected = None;
-        } else {
-            self.rejected = Some((needed_bytes.saturating_add(self.space.state.least_reserve()), now));
+    /// Whether a member that stays behind should ask for a snapshot, because its own data is the cause. The log
+    /// cannot help then: the deletes come after the puts. A snapshot that fits is smaller than the current state.
+    pub fn wants_snapshot(&self) -> bool {
+        let room_bytes = self.snapshot_room_bytes();
+        let fills_disk = self.size.snapshot_bytes > Some(room_bytes);
+        self.stays_behind && room_bytes > 0 && (fills_disk || self.memory.is_critical(self.size))
+    }
+
+    /// Whether a snapshot fits next to the current state. Its offer is repeated during the transfer.
+    pub fn admits_snapshot(&mut self, now: Monotonic, offer: &Snapshot) -> bool {
+        let needed_bytes = offer.bytes.saturating_add(self.excess_bytes);
+        let has_room =
+            self.admitted == Some((offer.id, offer.bytes)) || needed_bytes < self.snapshot_room_bytes();
+        let of_disk = DiskShortage {
+            is_memory: false,
+            kind: ShortageKind::SnapshotTooLarge,
+            free_bytes: self.space.state.free_bytes,
+            needed_bytes: needed_bytes.saturating_add(self.space.state.least_reserve()),
+        };
+        let shortage = if has_room { self.memory.declines(now, offer, self.size) } else { Some(of_disk) };
+        self.rejected = shortage.map(|shortage| (shortage, now));
+        if shortage.is_none() {
+            self.admitted = Some((offer.id, offer.bytes));
         }
-        fits
+        shortage.is_none()
+    }
+
+    /// Whether a snapshot was offered just now that does not fit into the memory.
+    pub fn declines_for_memory(&self) -> bool {
+        self.rejected.is_some_and(|(shortage, _)| shortage.is_memory)
     }
 
     /// Whether a snapshot can continue. If not, the next attempt waits for more room.
@@ -341,7 +366,6 @@ impl DiskGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Incarnation, MemberId};
 
     const MIB: u64 = 1 << 20;
     const LARGE: u64 = 100_000;
@@ -416,6 +440,26 @@ mod tests {
     }
 
     #[test]
+    fn a_request_that_writes_many_values_again_needs_room_for_one_from_each_member() {
+        let admits = |(free, kept, members)| measured(shared(512, free)).admits_kept(kept * MIB, members);
+        assert_eq!(
+            [(400, 63, 1), (400, 63, 3), (400, 30, 3), (1, 2, 3)].map(admits),
+            [true, false, true, true]
+        );
+    }
+
+    #[test]
+    fn a_member_asks_for_a_snapshot_only_if_its_own_data_keeps_it_behind() {
+        let wants = [(50, 10), (50, 300), (20, 300), (200, 300)].map(|(free, own)| {
+            let mut guard = measured(shared(600, free));
+            guard.resize(StateSize { snapshot_bytes: Some(own * MIB), ..StateSize::default() });
+            guard.admits_puts(true, || 100 << 20);
+            guard.wants_snapshot()
+        });
+        assert_eq!(wants, [false, true, false, false]);
+    }
+
+    #[test]
     fn either_disk_can_be_low() {
         let roomy = disk(LARGE, LARGE);
         let full = disk(600, 199);
@@ -456,11 +500,10 @@ mod tests {
 
     #[test]
     fn a_snapshot_that_has_filled_the_disk_waits_for_more_room() {
-        let id = SnapshotId { sender: MemberId(2), incarnation: Incarnation(1), number: 1 };
         let mut guard = DiskGuard::new(true, u64::MAX);
         let mut admits = |free| {
             guard.measure(at(0), shared(600, free));
-            guard.admits_snapshot(at(0), id, 100 * MIB) && guard.admits_chunk()
+            guard.admits_snapshot(at(0), &Snapshot::of_size(100 * MIB)) && guard.admits_chunk()
         };
         assert_eq!([132, 140, 33].map(&mut admits), [false, true, true]);
         assert_eq!([32, 140, 200].map(&mut admits), [false, false, true]);

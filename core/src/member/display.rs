@@ -38,8 +38,12 @@ impl Display for LogInput {
             Self::PeerClosed(peer) => write!(f, "connection from n{peer} closed"),
             Self::Dismissed(Dismissal::OldCopy(entry)) => write!(f, "dismissed: an old copy without {entry}"),
             Self::Dismissed(Dismissal::OldIncarnation) => write!(f, "dismissed: an old incarnation"),
+            Self::Dismissed(Dismissal::FoundedBeside(_)) => {
+                write!(f, "dismissed: a founder has earlier data")
+            }
             Self::Dismissed(Dismissal::Cloned) => write!(f, "dismissed: a clone"),
             Self::Dismissed(Dismissal::LeftBehind(end)) => write!(f, "dismissed: left behind at {end}"),
+            Self::Purge => write!(f, "purge the log"),
             Self::Superseded => write!(f, "newer data exists outside of this cluster"),
             Self::Banned(reason) => write!(f, "banned: {reason}"),
             Self::Removed => write!(f, "a peer reports that this member was removed"),
@@ -143,10 +147,11 @@ impl Display for ToStateHalf {
             Self::Install { last, .. } => write!(f, "install through {last}"),
             Self::NotInstalled => write!(f, "not installed"),
             Self::SyncThrough(index) => write!(f, "sync through {index}"),
+            Self::SyncNow(index) => write!(f, "sync now through {index}"),
             Self::Short(is_short) => write!(f, "is short: {is_short}"),
             Self::SaveSpace(saves) => write!(f, "save space: {saves}"),
             Self::DropUnfinished => write!(f, "drop an unfinished snapshot"),
-            Self::HoldRows(holds) => write!(f, "hold rows: {holds}"),
+            Self::RowRoom(bytes) => write!(f, "room for {bytes} bytes of rows"),
             Self::Digest { from, message } => write!(f, "from n{from}: {message}"),
         }
     }
@@ -174,6 +179,7 @@ impl Display for ToLogHalf {
             Self::SnapshotEnded(to) => write!(f, "snapshot to n{to} ended"),
             Self::Digest(message) => write!(f, "send to all: {message}"),
             Self::AskForState { first } => write!(f, "needs a state for a log from {first} on"),
+            Self::Oversized(snapshot) => write!(f, "the state through {} exceeds the memory", snapshot.last),
             Self::Undecided => write!(f, "no quorum agrees on a state"),
             Self::OutdatedLeader(peer) => write!(f, "the state of n{peer} lacks a committed entry"),
             Self::FeatureLevel { cluster, due: None } => write!(f, "feature level {cluster}"),

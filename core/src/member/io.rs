@@ -9,8 +9,8 @@ use crate::cluster::admission::Dismissal;
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::RequestError;
 use crate::consensus::{
-    Configuration, DigestMessage, DiskShortage, Envelope, Installable, MemberHistory, Role, SnapshotMessage,
-    Trouble,
+    Configuration, DigestMessage, DiskShortage, Envelope, Installable, MemberHistory, Role, Snapshot,
+    SnapshotMessage, Trouble,
 };
 use crate::kv::lease::LeaseChange;
 use crate::kv::mvcc::Cleaning;
@@ -45,6 +45,8 @@ pub enum LogInput {
     Dismissed(Dismissal),
     /// There is proof that this cluster has gone back in time. The host repeats this until the alarm is raised.
     Superseded,
+    /// A defragmentation: remove all of today's files of the WAL. Ignored until this incarnation is durable.
+    Purge,
     /// A measurement of the free space, every [`super::DISK_INTERVAL`].
     Disk(DiskSpace),
     /// The result of a [`LogEffect::Wal`].
@@ -143,7 +145,7 @@ pub enum MemberEvent {
     GivingUp(Trouble),
     /// A segment of the log is corrupt. It is removed once the state is synced beyond it.
     LogDamaged(SegmentId),
-    /// This leader compacts up to that revision, according to its retention settings.
+    /// This member compacts up to that revision, according to its retention settings or for lack of memory.
     Compacting(Revision),
     /// A request was rejected because of the quota, and the NOSPACE alarm is being raised.
     QuotaExceeded {
@@ -342,6 +344,8 @@ pub enum ToLogHalf {
     },
     /// A snapshot was received completely and is synced. The answer is `Install` or `NotInstalled`.
     Installable(Box<Installable>),
+    /// This snapshot was received and dropped, because its index does not fit into the memory.
+    Oversized(Box<Snapshot>),
 }
 
 /// The raised NOSPACE alarms, as one member sees them.

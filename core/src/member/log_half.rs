@@ -79,6 +79,10 @@ pub struct LogHalf {
     disk_alarm: DiskAlarm,
     /// As of the last measurement.
     shortage: Option<DiskShortage>,
+    /// Whether the last [`ToStateHalf::RowRoom`] was a limit.
+    limits_rows: bool,
+    /// The earliest time for the next request that makes room.
+    seek_room_at: Monotonic,
     /// The request that raises the NOSPACE alarm, if one is pending.
     raising: Option<RequestId>,
     upgrade: Upgrade,
@@ -144,6 +148,8 @@ impl LogHalf {
             alarms: SpaceAlarms::default(),
             disk_alarm: DiskAlarm::default(),
             shortage: None,
+            limits_rows: false,
+            seek_room_at: now.monotonic,
             raising: None,
             upgrade: Upgrade::default(),
             is_stopping: false,
@@ -223,6 +229,11 @@ impl LogHalf {
             LogInput::Removed => self.is_removed = true,
             LogInput::Dismissed(dismissal) => self.on_dismissal(now, dismissal, out),
             LogInput::Superseded => self.raise_superseded(now, out),
+            LogInput::Purge => {
+                if self.is_open {
+                    self.step_consensus(now, ConsensusInput::Purge, out);
+                }
+            }
             LogInput::Disk(space) => self.on_disk(now, space, out),
             LogInput::Wal(done) => self.on_wal(now, done, out),
             LogInput::State(message) => self.on_state_half(now, message, out),
@@ -361,7 +372,7 @@ impl LogHalf {
         if prepared.growth_bytes == 0 {
             return Ok(());
         }
-        self.check_disk(now, prepared.command.len(), out)?;
+        self.check_disk(now, prepared, out)?;
         let Some(quota_bytes) = self.settings.quota_bytes else { return Ok(()) };
         let fits = self.disk.size.stored_bytes.saturating_add(prepared.growth_bytes) <= quota_bytes;
         if fits {
@@ -400,7 +411,7 @@ impl LogHalf {
         let call = self.reads.ask(local_id, sequence, now.monotonic + self.settings.limits.read_retry);
         let read = ReadId { member: self.member, incarnation: self.incarnation, sequence };
         match call {
-            Some(call) => self.leases.gather([(read, call)]),
+            Some(call) => self.leases.gather(now.monotonic, (read, call)),
             None => self.step_consensus(now, ConsensusInput::Read(read), out),
         }
     }

@@ -18,6 +18,9 @@ use bytes::Bytes;
 use core::{ops::ControlFlow, time::Duration};
 use serde::{Deserialize, Serialize};
 
+/// The other side of a transfer is silent after this many times [`SnapshotLimits::retry`].
+const PATIENCE: u32 = 4;
+
 /// Limits of a transfer.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotLimits {
@@ -297,6 +300,27 @@ impl Snapshot {
     /// Whether the received state is the one that was offered.
     fn is_like(&self, received: Self) -> bool {
         *self == Self { id: self.id, bytes: self.bytes, ..received }
+    }
+
+    /// Whether a state of this size is so much smaller that it may fit where this one has not.
+    pub(crate) const fn exceeds(&self, bytes: u64) -> bool {
+        bytes < self.bytes - self.bytes / 8
+    }
+
+    /// An offer of member 2, through entry 9.
+    #[cfg(test)]
+    pub(super) fn of_size(bytes: u64) -> Self {
+        use crate::types::{Incarnation, LogIndex, Term};
+        Self {
+            id: SnapshotId { sender: MemberId(2), incarnation: Incarnation(1), number: 1 },
+            last: LogId { term: Term(1), index: LogIndex(9) },
+            digest: 0,
+            revision: Revision(1),
+            compact_revision: Revision(-1),
+            configuration: Default::default(),
+            confirmed_logs: Default::default(),
+            bytes,
+        }
     }
 }
 

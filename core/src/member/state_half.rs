@@ -3,7 +3,11 @@
 
 mod agreement;
 mod install;
+mod row_room;
+mod tombstones;
 
+use self::row_room::RowRoom;
+use self::tombstones::LastTombstones;
 use super::MemberSettings;
 use super::agreement::Agreement;
 use super::io::{
@@ -93,8 +97,10 @@ pub struct StateHalf<R: StateReader> {
     /// Batches that wait until their entries are durable in this member's WAL, and then a little longer.
     /// Bounded by the machine's `unpersisted_bytes`.
     held: Held,
-    /// See [`ToStateHalf::HoldRows`].
-    is_disk_exhausted: bool,
+    row_room: RowRoom,
+    /// See [`StateSize::is_stalled`].
+    is_stalled: bool,
+    tombstones: LastTombstones,
     /// See [`ToStateHalf::Short`].
     is_short: bool,
     /// The next [`Machine::sweep`]; never, if it has nothing to do.
@@ -154,6 +160,10 @@ struct SyncProgress {
     under_way: bool,
     /// Sync through this index regardless of the limits, because the log up to there must be removed.
     wanted: LogIndex,
+    /// A purge waits for this index, so its second sync must not wait for further entries.
+    urgent: LogIndex,
+    /// The running sync has no new rows, and only repeats the one before.
+    is_repeated: bool,
 }
 
 impl<R: StateReader> StateHalf<R> {
@@ -174,7 +184,9 @@ impl<R: StateReader> StateHalf<R> {
             reads: BTreeMap::new(),
             due: NextDeadline::default(),
             held: Held::default(),
-            is_disk_exhausted: false,
+            row_room: RowRoom::UNLIMITED,
+            is_stalled: false,
+            tombstones: LastTombstones::new(settings.index_bytes),
             is_short: false,
             sweep_at: Monotonic::NEVER,
             unsynced: VecDeque::new(),
@@ -189,7 +201,7 @@ impl<R: StateReader> StateHalf<R> {
             reported_v2_end: None,
             reported_level: Default::default(),
             outgoing: Outgoing::new(settings.snapshot),
-            incoming: Incoming::new(settings.snapshot, state, now.monotonic),
+            incoming: Incoming::new(settings.snapshot, settings.index_bytes, state, now.monotonic),
             agreement,
             scrubber: Scrubber::new(settings.agreement, now.monotonic),
             pace: Pace::new(settings.pace, now.monotonic),
@@ -226,6 +238,7 @@ impl<R: StateReader> StateHalf<R> {
             }
             StateInput::Wake => {}
         }
+        self.outgoing.offer_smaller(now.monotonic, &self.machine, out);
         self.outgoing.wake(now.monotonic, out);
         self.incoming.wake(now.monotonic, out);
         self.wake_digests(now.monotonic, out);
@@ -237,7 +250,9 @@ impl<R: StateReader> StateHalf<R> {
     fn on_store(&mut self, now: Now, done: StoreDone<R>, out: &mut Vec<StateEffect<R>>) {
         match done {
             StoreDone::StateBegun { reader } => self.incoming.on_begun(now.monotonic, &reader, out),
-            StoreDone::StateStored { reader } => self.on_stored(now, reader, out),
+            StoreDone::StateStored { reader } => {
+                self.incoming.on_stored(now.monotonic, reader, &self.machine, out)
+            }
             StoreDone::StateFailed(reason) => self.incoming.on_failed(now.monotonic, reason, out),
             StoreDone::Switched => self.is_switching = false,
             // Reports about the previous state.
@@ -277,6 +292,7 @@ impl<R: StateReader> StateHalf<R> {
         self.route(out);
         self.answer_reads(out);
         self.release_batches(now.monotonic, out);
+        self.note_stall();
         self.sync_when_due(out);
         // Report the feature level first: when the log half receives the applied index, it repeats any
         // announcement that it still considers due.
@@ -388,9 +404,15 @@ impl<R: StateReader> StateHalf<R> {
                 self.install_when_durable(now.monotonic, out);
             }
             ToStateHalf::SyncThrough(index) => self.sync.wanted = self.sync.wanted.max(index),
+            ToStateHalf::SyncNow(index) => {
+                self.sync.wanted = self.sync.wanted.max(index);
+                self.sync.urgent = index;
+            }
             ToStateHalf::SaveSpace(saves) => self.machine.save_space(saves),
             ToStateHalf::Short(is_short) => self.is_short = is_short,
-            ToStateHalf::HoldRows(holds) => self.is_disk_exhausted = holds,
+            ToStateHalf::RowRoom(bytes) => {
+                self.row_room = RowRoom::new(bytes, self.machine.unpersisted_bytes() - self.held.bytes)
+            }
             ToStateHalf::Digest { from, message } => self.on_digest(now.monotonic, from, message, out),
             message => self.on_snapshot_message(now, message, out),
         }
@@ -424,8 +446,8 @@ impl<R: StateReader> StateHalf<R> {
     fn on_synced(&mut self, number: BatchNumber, out: &mut Vec<StateEffect<R>>) {
         self.sync.under_way = false;
         let covered = self.unsynced.partition_point(|(batch, _)| *batch <= number);
-        let newest = self.unsynced.drain(..covered).next_back();
-        if let Some((_, applied)) = newest {
+        let newest = self.unsynced.drain(..covered).next_back().map(|(_, applied)| applied);
+        if let Some(applied) = newest.or(self.sync.is_repeated.then_some(self.synced)) {
             self.synced_before = core::mem::replace(&mut self.synced, applied);
             // Report the applied index first, so that the log half never sees a synced index above the
             // applied one.
@@ -458,8 +480,9 @@ impl<R: StateReader> StateHalf<R> {
                 }
                 MachineEffect::Clean(cleaning) => {
                     out.push(StateEffect::Store(StoreWork::Clean(cleaning)));
-                    // The log half may be rejecting writes because the store was full.
-                    self.report(out);
+                    // The log half may be rejecting writes because the store was full. The next flush publishes
+                    // the smaller state, and reports its size.
+                    self.reported = None;
                 }
                 MachineEffect::Leases(changes) => out.push(StateEffect::Log(ToLogHalf::Leases(changes))),
                 MachineEffect::Members(history) => out.push(StateEffect::Log(ToLogHalf::Members(history))),
@@ -490,7 +513,11 @@ impl<R: StateReader> StateHalf<R> {
         let (durable, after) = self.durable;
         let held = &mut self.held;
         let may_leave = |applied: LogId| after > WriteNumber(0) && applied.index <= durable;
-        if self.is_disk_exhausted || !held.batches.front().is_some_and(|(_, _, applied)| may_leave(*applied))
+        let room = &mut self.row_room;
+        if !held
+            .batches
+            .front()
+            .is_some_and(|(_, batch, applied)| room.fits(batch.bytes) && may_leave(*applied))
         {
             held.leave_at = Monotonic::NEVER;
             return;
@@ -502,7 +529,10 @@ impl<R: StateReader> StateHalf<R> {
         }
         held.leave_at = Monotonic::NEVER;
         let mut next = || {
-            let next = held.batches.pop_front_if(|(_, _, applied)| may_leave(*applied))?;
+            let next = held
+                .batches
+                .pop_front_if(|(_, batch, applied)| room.fits(batch.bytes) && may_leave(*applied))?;
+            room.take(next.1.bytes);
             held.bytes -= next.1.bytes;
             Some(next)
         };
@@ -520,15 +550,28 @@ impl<R: StateReader> StateHalf<R> {
         }
     }
 
+    fn note_stall(&mut self) {
+        let next = self.held.batches.front().filter(|_| self.machine.is_congested());
+        let is_stalled = next.is_some_and(|(_, batch, _)| self.row_room.is_too_large(batch.bytes));
+        if core::mem::replace(&mut self.is_stalled, is_stalled) != is_stalled {
+            self.reported = None;
+        }
+    }
+
     fn sync_when_due(&mut self, out: &mut Vec<StateEffect<R>>) {
-        let Some((_, newest)) = self.unsynced.back() else { return };
-        let entries = newest.0.saturating_sub(self.sync.begun_at.0);
         let is_wanted = self.synced_before < self.sync.wanted;
+        // An entry needs two syncs before it is released, and an idle member has no rows for the second.
+        let urgent = self.sync.urgent;
+        let is_repeated = self.unsynced.is_empty() && self.synced_before < urgent && urgent <= self.synced;
+        let newest = self.unsynced.back().map(|(_, newest)| *newest);
+        let Some(newest) = newest.or(is_repeated.then_some(self.synced)) else { return };
+        let entries = newest.0.saturating_sub(self.sync.begun_at.0);
         let bytes = self.sync.row_bytes.max(self.sync.entry_bytes);
         let due = is_wanted || entries >= self.sync_limits.entries || bytes >= self.sync_limits.bytes;
         if due && !self.sync.under_way {
             self.sync = SyncProgress {
-                begun_at: *newest,
+                begun_at: newest,
+                is_repeated,
                 row_bytes: 0,
                 entry_bytes: 0,
                 under_way: true,
@@ -604,11 +647,14 @@ impl<R: StateReader> StateHalf<R> {
         self.unreported_bytes = 0;
         self.reported = Some((index, alarms));
         let view = self.machine.view();
+        let size = self.tombstones.size_of(&view);
+        // As for memory: these tombstones must not be the reason to reject the put that their removal needs.
+        let stored_bytes = self.machine.size_bytes().saturating_sub(size.compacted.stored_bytes);
         out.push(StateEffect::Log(ToLogHalf::Applied {
             index,
             revision: view.revision(),
             compacted: view.compact_revision(),
-            size: StateSize { stored_bytes: self.machine.size_bytes(), ..view.state_size() },
+            size: StateSize { stored_bytes, is_stalled: self.is_stalled, ..size },
             alarms,
         }));
     }

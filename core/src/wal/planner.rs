@@ -5,7 +5,9 @@ use super::log::{Segment, SegmentedLog};
 use super::record::{
     LogPosition, Preamble, RECORDS_START, ReadRecord, SegmentTag, encode, preamble, read, read_preamble,
 };
-use super::{Cipher, Identity, Location, Record, Recovered, SegmentHeader, WalDamage, WalSettings};
+use super::{
+    Cipher, FIRST_SEGMENT_BYTES, Identity, Location, Record, Recovered, SegmentHeader, WalDamage, WalSettings,
+};
 use crate::storage::WalOp;
 use crate::types::entry::Entry;
 use crate::types::{
@@ -55,8 +57,9 @@ pub struct Planner {
     significant: LogPosition,
     recorded: LogPosition,
     released: LogIndex,
-    /// Files through this segment are not reused: a damaged one may be too short or have a foreign preamble.
-    damaged: Option<SegmentId>,
+    /// Files through this segment are not reused: a damaged one may be too short or have a foreign preamble, and a
+    /// purged one has deleted values.
+    discarded: Option<SegmentId>,
     /// See [`Self::save_space`].
     saves_space: bool,
 }
@@ -218,7 +221,7 @@ impl Planner {
             significant: end,
             recorded: LogPosition::default(),
             released: LogIndex(0),
-            damaged: None,
+            discarded: None,
             saves_space: false,
         }
     }
@@ -265,12 +268,33 @@ impl Planner {
         if !self.log.holds(segment) {
             return None;
         }
-        self.damaged = self.damaged.max(Some(segment));
+        self.discarded = self.discarded.max(Some(segment));
         // Only whole segments are removed, and never the current one.
         if self.tag.segment == segment {
             self.begin_segment(0);
         }
         self.log.end_of(segment)
+    }
+
+    /// Continues in a new file, so that all of today's files go once their entries are released. Returns the last of
+    /// these segments.
+    pub fn purge(&mut self) -> SegmentId {
+        let last = self.tag.segment;
+        self.discarded = Some(last);
+        // A spare file still has the records of its earlier life.
+        self.remove_spares(0);
+        // No file may be prepared, and writes wait while the new one is filled with zeros.
+        self.begin_segment_of(FIRST_SEGMENT_BYTES, 0);
+        // A prepared file stays unused, so the host needs no other one.
+        if self.prepared > last {
+            self.prepared = self.tag.segment.next();
+        }
+        last
+    }
+
+    /// Whether the log still has this segment.
+    pub(crate) fn holds(&self, segment: SegmentId) -> bool {
+        self.log.holds(segment)
     }
 
     /// The newest lineage in the records.
@@ -292,7 +316,9 @@ impl Planner {
         // Only a write removes files.
         let frees_space = self.saves_space
             && (self.log.releasable(self.released) > 0 || self.spares.len() > self.spares_max());
-        if (lacks_mark || frees_space) && self.buffer.is_empty() {
+        let discards = self.log.segments.front().is_some_and(|oldest| Some(oldest.id) <= self.discarded)
+            && self.log.releasable(self.released) > 0;
+        if (lacks_mark || frees_space || discards) && self.buffer.is_empty() {
             self.append(&Record::Idle);
         }
     }
@@ -491,6 +517,11 @@ impl Planner {
     /// Starts the next segment, with room for a record of `record` bytes after the header. Uses a spare file,
     /// or a new one, which is longer than usual if necessary.
     fn begin_segment(&mut self, record: u64) {
+        self.begin_segment_of(u64::MAX, record);
+    }
+
+    /// As [`Self::begin_segment`]. A new file has at most `bytes_max`, unless the record needs more.
+    fn begin_segment_of(&mut self, bytes_max: u64, record: u64) {
         if !self.buffer.is_empty() {
             self.close_buffer();
         }
@@ -523,8 +554,8 @@ impl Planner {
         let length = match self.spares.pop_front() {
             Some(capacity) if capacity >= needed => capacity,
             _ => {
-                let length =
-                    self.settings.usual_bytes(self.tag.segment).max(needed.next_multiple_of(4 << 10));
+                let usual = self.settings.usual_bytes(self.tag.segment).min(bytes_max);
+                let length = usual.max(needed.next_multiple_of(4 << 10));
                 // The sync of a file does not cover its name. Without a sync of the directory, a power cut
                 // could take the whole segment (Pillai et al., "All File Systems Are Not Created Equal",
                 // 2014).
@@ -552,14 +583,12 @@ impl Planner {
     /// Removes or recycles released segments. This runs after the syncs of the write, because the header that
     /// replaces the removed data must be durable first.
     fn retire(&mut self) {
-        while self.saves_space && self.spares.len() > self.spares_max() {
-            let segment = SegmentId(self.tag.segment.0 + self.spares.len() as u64);
-            self.spares.pop_back();
-            self.ops.extend([WalOp::Remove { segment }, WalOp::SyncDirectory]);
+        if self.saves_space {
+            self.remove_spares(self.spares_max());
         }
         for _ in 0..self.log.releasable(self.released).min(knob!(RETIRED_PER_WRITE, 1)) {
             let Some(old) = self.log.pop() else { break };
-            let is_reusable = old.length == self.settings.segment_bytes && Some(old.id) > self.damaged;
+            let is_reusable = old.length == self.settings.segment_bytes && Some(old.id) > self.discarded;
             if is_reusable && self.spares.len() < self.spares_max() {
                 self.spares.push_back(old.length);
                 let to = SegmentId(self.tag.segment.0 + self.spares.len() as u64);
@@ -568,6 +597,14 @@ impl Planner {
                 self.ops.push(WalOp::Remove { segment: old.id });
             }
             self.ops.push(WalOp::SyncDirectory);
+        }
+    }
+
+    fn remove_spares(&mut self, kept: usize) {
+        while self.spares.len() > kept {
+            let segment = SegmentId(self.tag.segment.0 + self.spares.len() as u64);
+            self.spares.pop_back();
+            self.ops.extend([WalOp::Remove { segment }, WalOp::SyncDirectory]);
         }
     }
 

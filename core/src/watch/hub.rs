@@ -182,16 +182,16 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Cancels watches whose callers may no longer read all of their ranges, before sending any event of the
-    /// newest view.
+    /// Cancels watches whose callers may no longer read all of their ranges or have a new password, before
+    /// sending any event of the newest view.
     fn cancel_forbidden(&mut self, out: &mut Outlet<'_>) {
         let revision = self.view.revision();
+        let auth = self.view.auth();
         let mut forbidden = Vec::new();
         for (id, stream) in &self.streams {
             for (watch, watcher) in &stream.watches {
-                if let Err(error) =
-                    self.view.auth().check_read(watcher.caller, &watcher.interest.keys.range())
-                {
+                let may_read = auth.check_read(watcher.caller, &watcher.interest.keys.range());
+                if let Err(error) = may_read.and(auth.check_login(watcher.caller, watcher.login)) {
                     forbidden.push(((*id, *watch), error));
                 }
             }
@@ -810,6 +810,7 @@ fn check_request(
         return Err(Canceled::NegativeStart);
     }
     auth.check_read(request.caller, &request.range).map_err(Canceled::Forbidden)?;
+    auth.check_login(request.caller, request.login).map_err(Canceled::Forbidden)?;
     let interest = Interest::new(request).ok_or(Canceled::EmptyRange)?;
     if let Some(limit) = limit {
         return Err(Canceled::TooManyWatches(limit));

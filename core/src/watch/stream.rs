@@ -3,7 +3,7 @@
 use super::unread::{Span, UnreadEvents};
 use super::watcher_group::{EventChunk, Interest, WatcherId};
 use super::{HubEffect, HubLimits, WatchRequest, WatchResponse};
-use crate::kv::auth::Caller;
+use crate::kv::auth::{AuthRevision, Caller};
 use crate::kv::mvcc::Claim;
 use crate::types::{Monotonic, Revision, StreamId, WatchId};
 use alloc::{collections::BTreeMap, vec::Vec};
@@ -25,6 +25,7 @@ pub(super) enum SyncState {
 pub(super) struct Watcher {
     pub interest: Interest,
     pub caller: Caller,
+    pub login: Option<AuthRevision>,
     /// As requested. There is no progress notification before the store reaches it.
     pub start_revision: Revision,
     pub progress_notify: bool,
@@ -94,6 +95,7 @@ impl Watcher {
         Self {
             interest,
             caller: request.caller,
+            login: request.login,
             start_revision: request.start_revision,
             progress_notify: request.progress_notify,
             fragment: request.fragment,

@@ -182,6 +182,11 @@ impl SimDisk {
             || self.files.values().any(|file| !file.volatile.is_empty() || !file.forgotten.is_empty())
     }
 
+    /// The size of all segments.
+    pub fn bytes(&self) -> u64 {
+        self.names.values().map(|file| self.files[file].length).sum()
+    }
+
     /// All segments in order of ids, as a reader sees them.
     pub fn segments(&self) -> Vec<(SegmentId, Bytes)> {
         self.names

@@ -22,8 +22,8 @@ fn a_forward_of_an_old_term_is_rejected() {
     world.settle();
     assert_eq!(world.occurrences(request), 0);
     insta::assert_snapshot!(world.trace(), @r"
-    435ms n2 → n1 Forward@2 [2:1:1]
+    422ms n2 → n1 Forward@2 [2:1:1]
             n1 → n2 ForwardRefused@4 [2:1:1] not leader
-    436ms n1 → n2 ForwardRefused@4 [2:1:1] not leader
+    423ms n1 → n2 ForwardRefused@4 [2:1:1] not leader
     ");
 }

@@ -27,20 +27,20 @@ fn a_new_leader_serves_no_read_before_it_commits_in_its_own_term() {
     world.settle();
     assert_eq!(world.reads_answered, 1);
     insta::assert_snapshot!(world.trace(), @r"
-      303ms n2 read 2:1:2
+      327ms n2 read 2:1:2
     -- its first entry is acknowledged
-      304ms n3 → n2 Appended@3 matched=6 round=0
+      328ms n3 → n2 Appended@3 matched=6 round=0
               n2 → n1 Heartbeat@3 commit=0 round=1
               n2 → n3 Heartbeat@3 commit=6 round=1
               n2 → n3 Append@3 after=3/6 [] commit=6 round=1
               committed [3/6]
-      305ms n2 → n3 Heartbeat@3 commit=6 round=1
+      329ms n2 → n3 Heartbeat@3 commit=6 round=1
               n3 → n2 HeartbeatReply@3 round=1
               committed [3/6]
-      305ms n2 → n3 Append@3 after=3/6 [] commit=6 round=1
+      329ms n2 → n3 Append@3 after=3/6 [] commit=6 round=1
               n3 → n2 Appended@3 matched=6 round=1
-      306ms n3 → n2 HeartbeatReply@3 round=1
+      330ms n3 → n2 HeartbeatReply@3 round=1
               read 2:1:2 ready at 6
-      306ms n3 → n2 Appended@3 matched=6 round=1
+      330ms n3 → n2 Appended@3 matched=6 round=1
     ");
 }

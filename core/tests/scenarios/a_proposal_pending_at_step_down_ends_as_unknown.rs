@@ -23,33 +23,33 @@ fn a_proposal_pending_at_step_down_ends_as_unknown() {
     );
     assert_eq!(world.occurrences(request), 0);
     insta::assert_snapshot!(world.trace(), @r"
-    288ms n2 wake
+    297ms n2 wake
             n2 → n1 Heartbeat@3 commit=0 round=0
             n2 → n3 Heartbeat@3 commit=5 round=0
             write 6
-    289ms n2 → n1 Heartbeat@3 commit=0 round=0
+    298ms n2 → n1 Heartbeat@3 commit=0 round=0
             became follower(n2)@3
             write 5
-    289ms n2 → n3 Heartbeat@3 commit=5 round=0
+    298ms n2 → n3 Heartbeat@3 commit=5 round=0
             n3 → n2 HeartbeatReply@3 round=0
             write 6
-    290ms n3 → n2 HeartbeatReply@3 round=0
-    291ms n2 durable 6
-    292ms n1 durable 5
+    299ms n3 → n2 HeartbeatReply@3 round=0
+    300ms n2 durable 6
+    301ms n1 durable 5
             n1 → n2 HeartbeatReply@3 round=0
-    292ms n3 durable 6
-    293ms n1 → n2 HeartbeatReply@3 round=0
+    301ms n3 durable 6
+    302ms n1 → n2 HeartbeatReply@3 round=0
             n2 → n1 Append@3 after=3/5 [] commit=5 round=0
-    294ms n2 → n1 Append@3 after=3/5 [] commit=5 round=0
+    303ms n2 → n1 Append@3 after=3/5 [] commit=5 round=0
             n1 → n2 AppendRejected@3 after=3/5 hint=2/5
-    295ms n1 → n2 AppendRejected@3 after=3/5 hint=2/5
+    304ms n1 → n2 AppendRejected@3 after=3/5 hint=2/5
             n2 → n1 Append@3 after=2/4 [3/5] commit=5 round=0
-    296ms n2 → n1 Append@3 after=2/4 [3/5] commit=5 round=0
+    305ms n2 → n1 Append@3 after=2/4 [3/5] commit=5 round=0
             write 6
             committed [3/5]
             refuse 1:1:1: OutcomeUnknown { leader_failed: true }
-    299ms n1 durable 6
+    308ms n1 durable 6
             n1 → n2 Appended@3 matched=5 round=0
-    300ms n1 → n2 Appended@3 matched=5 round=0
+    309ms n1 → n2 Appended@3 matched=5 round=0
     ");
 }

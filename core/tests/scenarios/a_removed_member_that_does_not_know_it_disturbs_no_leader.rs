@@ -35,37 +35,33 @@ fn a_removed_member_that_does_not_know_it_disturbs_no_leader() {
     );
     insta::assert_snapshot!(world.trace(), @r"
     -- n3 is connected again and requests votes
-      581ms n3 wake
+      579ms n3 wake
               n3 → n1 PreVote@3 end=2/4
               n3 → n2 PreVote@3 end=2/4
-      581ms n3 → n1 PreVote@3 end=2/4
-      581ms n3 → n2 PreVote@3 end=2/4
-      581ms n1 → n2 Heartbeat@2 commit=5 round=0
+      579ms n1 → n2 Heartbeat@2 commit=5 round=0
               n2 → n1 HeartbeatReply@2 round=0
-      582ms n3 → n1 PreVote@3 end=2/4
-      582ms n3 → n2 PreVote@3 end=2/4
-      582ms n2 → n1 HeartbeatReply@2 round=0
-      582ms n1 wake
+      580ms n3 → n1 PreVote@3 end=2/4
+      580ms n3 → n2 PreVote@3 end=2/4
+      580ms n2 → n1 HeartbeatReply@2 round=0
+      581ms n1 wake
               n1 → n2 Heartbeat@2 commit=5 round=0
-      583ms n1 → n2 Heartbeat@2 commit=5 round=0
+      582ms n1 → n2 Heartbeat@2 commit=5 round=0
               n2 → n1 HeartbeatReply@2 round=0
-      584ms n2 → n1 HeartbeatReply@2 round=0
-      591ms n3 wake
+      583ms n2 → n1 HeartbeatReply@2 round=0
+      589ms n3 wake
               n3 → n1 PreVote@3 end=2/4
               n3 → n2 PreVote@3 end=2/4
-      592ms n3 → n1 PreVote@3 end=2/4
-      592ms n3 → n2 PreVote@3 end=2/4
-      592ms n1 wake
+      590ms n3 → n1 PreVote@3 end=2/4
+      590ms n3 → n2 PreVote@3 end=2/4
+      591ms n1 wake
               n1 → n2 Heartbeat@2 commit=5 round=0
-      593ms n1 → n2 Heartbeat@2 commit=5 round=0
+      592ms n1 → n2 Heartbeat@2 commit=5 round=0
               n2 → n1 HeartbeatReply@2 round=0
-      594ms n2 → n1 HeartbeatReply@2 round=0
-      601ms n3 wake
+      593ms n2 → n1 HeartbeatReply@2 round=0
+      599ms n3 wake
               n3 → n1 PreVote@3 end=2/4
               n3 → n2 PreVote@3 end=2/4
-      602ms n3 → n1 PreVote@3 end=2/4
-      602ms n3 → n2 PreVote@3 end=2/4
-      602ms n1 wake
-              n1 → n2 Heartbeat@2 commit=5 round=0
+      600ms n3 → n1 PreVote@3 end=2/4
+      600ms n3 → n2 PreVote@3 end=2/4
     ");
 }

@@ -63,43 +63,43 @@ fn a_reordered_append_does_not_truncate() {
               n2 → n1 Appended@2 matched=6 round=0
       173ms n2 → n1 Appended@2 matched=6 round=0
       173ms n1 crashes
-      288ms n2 wake
+      278ms n2 wake
               n2 → n1 PreVote@3 end=2/6
               n2 → n3 PreVote@3 end=2/6
               became pre-candidate@2
-      289ms n2 → n3 PreVote@3 end=2/6
+      279ms n2 → n3 PreVote@3 end=2/6
               n3 → n2 PreVoteReply@3 granted=true
-      290ms n3 → n2 PreVoteReply@3 granted=true
+      280ms n3 → n2 PreVoteReply@3 granted=true
               became candidate@3
               write 6
-      293ms n2 durable 6
+      283ms n2 durable 6
               n2 → n1 RequestVote@3 end=2/6
               n2 → n3 RequestVote@3 end=2/6
-      294ms n2 → n3 RequestVote@3 end=2/6
+      284ms n2 → n3 RequestVote@3 end=2/6
               became follower@3
               write 4
-      297ms n3 durable 4
+      287ms n3 durable 4
               n3 → n2 Vote@3 granted=true
-      298ms n3 → n2 Vote@3 granted=true
+      288ms n3 → n2 Vote@3 granted=true
               became leader@3
               n2 → n1 Append@3 after=2/6 [3/7] commit=6 round=0
               n2 → n3 Append@3 after=2/6 [3/7] commit=6 round=0
               write 7
-      299ms n2 → n3 Append@3 after=2/6 [3/7] commit=6 round=0
+      289ms n2 → n3 Append@3 after=2/6 [3/7] commit=6 round=0
               n3 → n2 AppendRejected@3 after=2/6 hint=2/4
               became follower(n2)@3
-      300ms n3 → n2 AppendRejected@3 after=2/6 hint=2/4
+      290ms n3 → n2 AppendRejected@3 after=2/6 hint=2/4
               n2 → n3 Append@3 after=2/4 [2/5:n1#1 2/6:n1#2 3/7] commit=6 round=0
-      301ms n2 durable 7
-      301ms n2 → n3 Append@3 after=2/4 [2/5:n1#1 2/6:n1#2 3/7] commit=6 round=0
+      291ms n2 durable 7
+      291ms n2 → n3 Append@3 after=2/4 [2/5:n1#1 2/6:n1#2 3/7] commit=6 round=0
               write 5
               committed [2/5:n1#1 2/6:n1#2]
-      304ms n3 durable 5
+      294ms n3 durable 5
               n3 → n2 Appended@3 matched=7 round=0
-      305ms n3 → n2 Appended@3 matched=7 round=0
+      295ms n3 → n2 Appended@3 matched=7 round=0
               n2 → n3 Append@3 after=3/7 [] commit=7 round=0
               committed [3/7]
-      306ms n2 → n3 Append@3 after=3/7 [] commit=7 round=0
+      296ms n2 → n3 Append@3 after=3/7 [] commit=7 round=0
               committed [3/7]
     ");
 }

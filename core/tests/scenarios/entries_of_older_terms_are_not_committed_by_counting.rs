@@ -43,60 +43,60 @@ fn entries_of_older_terms_are_not_committed_by_counting() {
     world.settle();
     assert_eq!(world.committed(1), before + 2);
     insta::assert_snapshot!(world.trace(), @r"
-      699ms n1 wake
+      678ms n1 wake
               n1 → n2 Heartbeat@4 commit=0 round=0
               n1 → n3 Heartbeat@4 commit=6 round=0
               n1 → n4 Heartbeat@4 commit=6 round=0
               n1 → n5 Heartbeat@4 commit=0 round=0
               write 8
-      700ms n1 → n2 Heartbeat@4 commit=0 round=0
+      679ms n1 → n2 Heartbeat@4 commit=0 round=0
               n2 → n1 HeartbeatReply@4 round=0
               write 7
-      700ms n1 → n3 Heartbeat@4 commit=6 round=0
+      679ms n1 → n3 Heartbeat@4 commit=6 round=0
               n3 → n1 HeartbeatReply@4 round=0
-      700ms n1 → n4 Heartbeat@4 commit=6 round=0
+      679ms n1 → n4 Heartbeat@4 commit=6 round=0
               n4 → n1 HeartbeatReply@4 round=0
-      701ms n2 → n1 HeartbeatReply@4 round=0
+      680ms n2 → n1 HeartbeatReply@4 round=0
               n1 → n2 Append@4 after=4/8 [] commit=6 round=0
-      701ms n3 → n1 HeartbeatReply@4 round=0
+      680ms n3 → n1 HeartbeatReply@4 round=0
               n1 → n3 Append@4 after=4/8 [] commit=6 round=0
-      701ms n4 → n1 HeartbeatReply@4 round=0
+      680ms n4 → n1 HeartbeatReply@4 round=0
               n1 → n4 Append@4 after=4/8 [] commit=6 round=0
-      702ms n1 durable 8
-      702ms n1 → n2 Append@4 after=4/8 [] commit=6 round=0
+      681ms n1 durable 8
+      681ms n1 → n2 Append@4 after=4/8 [] commit=6 round=0
               n2 → n1 Appended@4 matched=8 round=0
-      702ms n1 → n3 Append@4 after=4/8 [] commit=6 round=0
+      681ms n1 → n3 Append@4 after=4/8 [] commit=6 round=0
               n3 → n1 Appended@4 matched=8 round=0
-      702ms n1 → n4 Append@4 after=4/8 [] commit=6 round=0
+      681ms n1 → n4 Append@4 after=4/8 [] commit=6 round=0
               n4 → n1 Appended@4 matched=8 round=0
-      703ms n2 durable 7
+      682ms n2 durable 7
     -- the acknowledgements of the entry of term 4 arrive
-      704ms n5 → n1 Append@3 after=2/6 [3/7] commit=6 round=0
+      683ms n5 → n1 Append@3 after=2/6 [3/7] commit=6 round=0
               n1 → n5 HeartbeatReply@4 round=0
-      704ms n5 → n2 Append@3 after=2/6 [3/7] commit=6 round=0
+      683ms n5 → n2 Append@3 after=2/6 [3/7] commit=6 round=0
               n2 → n5 HeartbeatReply@4 round=0
-      704ms n5 → n3 Append@3 after=2/6 [3/7] commit=6 round=0
+      683ms n5 → n3 Append@3 after=2/6 [3/7] commit=6 round=0
               n3 → n5 HeartbeatReply@4 round=0
-      704ms n5 → n4 Append@3 after=2/6 [3/7] commit=6 round=0
+      683ms n5 → n4 Append@3 after=2/6 [3/7] commit=6 round=0
               n4 → n5 HeartbeatReply@4 round=0
-      704ms n2 → n1 Appended@4 matched=8 round=0
-      704ms n3 → n1 Appended@4 matched=8 round=0
+      683ms n2 → n1 Appended@4 matched=8 round=0
+      683ms n3 → n1 Appended@4 matched=8 round=0
               n1 → n2 Append@4 after=4/8 [] commit=8 round=0
               n1 → n3 Append@4 after=4/8 [] commit=8 round=0
               n1 → n4 Append@4 after=4/8 [] commit=8 round=0
               committed [2/7:n1#1]
               committed [4/8]
-      704ms n4 → n1 Appended@4 matched=8 round=0
-      704ms n2 → n1 Appended@4 matched=8 round=0
-      704ms n3 → n1 Appended@4 matched=8 round=0
-      704ms n4 → n1 Appended@4 matched=8 round=0
-      705ms n1 → n2 Append@4 after=4/8 [] commit=8 round=0
+      683ms n4 → n1 Appended@4 matched=8 round=0
+      683ms n2 → n1 Appended@4 matched=8 round=0
+      683ms n3 → n1 Appended@4 matched=8 round=0
+      683ms n4 → n1 Appended@4 matched=8 round=0
+      684ms n1 → n2 Append@4 after=4/8 [] commit=8 round=0
               committed [2/7:n1#1]
               committed [4/8]
-      705ms n1 → n3 Append@4 after=4/8 [] commit=8 round=0
+      684ms n1 → n3 Append@4 after=4/8 [] commit=8 round=0
               committed [2/7:n1#1]
               committed [4/8]
-      705ms n1 → n4 Append@4 after=4/8 [] commit=8 round=0
+      684ms n1 → n4 Append@4 after=4/8 [] commit=8 round=0
               committed [2/7:n1#1]
               committed [4/8]
     ");

@@ -123,6 +123,8 @@ pub struct World {
     hold: Option<fn(&Envelope) -> bool>,
     held: Vec<Envelope>,
     pub chaos: Option<Chaos>,
+    /// The time of a write on all disks.
+    pub fsync: Duration,
     trace: String,
     pub traced: bool,
     sequence: u64,
@@ -161,6 +163,7 @@ impl World {
             hold: None,
             held: Vec::new(),
             chaos: None,
+            fsync: FSYNC,
             trace: String::new(),
             traced: true,
             sequence: 0,
@@ -707,7 +710,7 @@ impl World {
             return;
         }
         // Writes become durable in order.
-        member.fsync_at = member.fsync_at.max(self.now + drawn.unwrap_or(FSYNC));
+        member.fsync_at = member.fsync_at.max(self.now + drawn.unwrap_or(self.fsync));
         let after = member.fsync_at - self.now;
         self.enqueue(after, event);
     }

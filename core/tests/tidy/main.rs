@@ -55,9 +55,18 @@ fn files(ending: &str) -> Vec<Text> {
 
 /// The Rust files of the packages that the program `quorate` is built from.
 fn product() -> impl Iterator<Item = Text> {
-    let folders =
-        ["core", "core/etcd", "web", "node", "node/config", "node/tools", "node/wire", "node/program"]
-            .map(|package| format!("{package}/src/"));
+    let folders = [
+        "core",
+        "core/etcd",
+        "web",
+        "node",
+        "node/client",
+        "node/config",
+        "node/tools",
+        "node/wire",
+        "node/program",
+    ]
+    .map(|package| format!("{package}/src/"));
     files(".rs").into_iter().filter(move |file| folders.iter().any(|folder| file.path.starts_with(folder)))
 }
 

@@ -71,6 +71,12 @@ fn no_package_reaches_a_forbidden_package() {
 }
 
 #[test]
+fn the_client_builds_without_the_server() {
+    let packages = tree("-p quorate-client --edges=normal,build").into_iter().skip(1).map(|(name, _)| name);
+    assert_none(packages.filter(|name| name.starts_with("quorate")), "quorate-client must not reach");
+}
+
+#[test]
 fn the_product_is_built_without_the_features_for_tests() {
     for feature in ["test-hooks", "later-release"] {
         assert!(has_feature(feature, "--workspace"), "{feature} was renamed");

@@ -35,6 +35,8 @@ fn apply(member: &mut Member, alarms: SpaceAlarms) {
 
 fn rejects_puts(member: &mut Member) -> bool {
     let local_id = member.request(put(), None);
+    // Nobody appends the put, so a follower would send it again.
+    member.step(LogInput::Cancel(local_id));
     errors(&member.take_effects()) == [(local_id, RequestError::NoSpace)]
 }
 
@@ -90,8 +92,8 @@ fn a_full_follower_drops_large_puts_but_no_deletes() {
 #[test]
 fn rows_are_held_while_the_disk_is_exhausted() {
     let mut member = Member::following(MemberSettings::default());
-    for (free_mebibytes, holds) in [(3, true), (4, false)] {
+    for (free_mebibytes, room) in [(3, 0), (5, 1 << 20), (1_000, u64::MAX)] {
         let effects = live(&mut member, 1, free_mebibytes);
-        assert!(effects.contains(&LogEffect::State(ToStateHalf::HoldRows(holds))), "{effects:?}");
+        assert!(effects.contains(&LogEffect::State(ToStateHalf::RowRoom(room))), "{effects:?}");
     }
 }

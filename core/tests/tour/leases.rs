@@ -1,8 +1,9 @@
 //! Tests how the log half handles lease requests from its clients and from other members.
 
 use crate::member::{ELECTION_TIMEOUT, Member, errors};
-use quorate_core::command::{Command, RequestError, decode_command};
+use quorate_core::command::{Command, LeaseRevoke, RequestError, decode_command, prepare};
 use quorate_core::consensus::{Envelope, LeaseMessage, Message, Payload, RaftMessage};
+use quorate_core::kv::auth::Caller;
 use quorate_core::kv::lease::{Lease, LeaseCall, LeaseChange, LeaseLimits, LeaseTime};
 use quorate_core::member::{
     Body, LocalRequestId, LogEffect, LogInput, MemberLimits, MemberReply, MemberSettings, ToLogHalf,
@@ -181,20 +182,35 @@ fn waiting_keepalives_are_limited() {
 }
 
 #[test]
-fn a_keepalive_waits_for_everything_committed_before_it() {
+fn a_keepalive_waits_for_a_committed_entry_about_its_lease() {
+    let revoke = Command::LeaseRevoke(LeaseRevoke { lease: LEASE });
+    let (mut member, kept) = renewing_behind(Body::Propose(prepare(Caller::Anonymous, &revoke)));
+    let effects = member.take_effects();
+    assert_eq!(replies(&effects), []);
+    assert!(effects.contains(&LogEffect::State(ToStateHalf::ReportApplied { index: LogIndex(5) })));
+    applied(&mut member, vec![LeaseChange::Ended(LEASE)], 5);
+    assert_eq!(replies(&member.take_effects()), [(kept, None)]);
+}
+
+#[test]
+fn a_keepalive_waits_for_no_unrelated_entry() {
+    let other = Command::LeaseRevoke(LeaseRevoke { lease: LeaseId(8) });
+    for write in [crate::member::put(), Body::Propose(prepare(Caller::Anonymous, &other))] {
+        let (mut member, kept) = renewing_behind(write);
+        assert_eq!(replies(&member.take_effects()), [(kept, whole())]);
+    }
+}
+
+/// A leader that has confirmed a keepalive, while this write is committed but not applied.
+fn renewing_behind(write: Body) -> (Member, LocalRequestId) {
     let mut member = leading(MemberSettings::default());
-    // An entry is committed that the state half has not applied yet. It may end the lease.
-    let local_id = member.request(crate::member::put(), None);
+    member.request(write, None);
     member.durable();
     member.receive(Message::Raft(RaftMessage::Appended { matched: LogIndex(5), round: 0 }));
     let kept = member.request(keep_alive(), None);
     member.take_effects();
     confirm(&mut member, 1);
-    let effects = member.take_effects();
-    assert_eq!(replies(&effects), [], "{local_id} may have revoked the lease");
-    assert!(effects.contains(&LogEffect::State(ToStateHalf::ReportApplied { index: LogIndex(5) })));
-    applied(&mut member, vec![LeaseChange::Ended(LEASE)], 5);
-    assert_eq!(replies(&member.take_effects()), [(kept, None)]);
+    (member, kept)
 }
 
 #[test]
@@ -204,8 +220,6 @@ fn only_the_leader_appends_expiries() {
         for _ in 0..(time.as_millis() / STEP.as_millis()) {
             member.receive(Message::Raft(RaftMessage::HeartbeatReply { round: 0 }));
             member.pass(STEP);
-            // Completes the pending writes, because a leader whose disk does not respond would transfer
-            // leadership.
             member.durable();
         }
         appended(&member, 5)

@@ -254,6 +254,7 @@ impl Run {
             watch: WatchId(if self.pick(3) == 0 { i64::from(self.pick(6)) } else { 0 }),
             fragment: self.pick(2) == 0,
             caller: Caller::Anonymous,
+            login: None,
             lacks_memory: false,
         };
         self.check_create(id, request);

@@ -1,12 +1,12 @@
 //! The flags for the APIs of clients and their limits.
 
 use super::notation::{ValueError, duration, size};
-use crate::memory::BUDGET_LEAST_BYTES;
+use crate::{Config, memory::BUDGET_LEAST_BYTES};
 use clap::Args;
 use quorate_core::command::COMMAND_BYTES;
 use quorate_web::url::{Address, Url};
-use quorate_web::{Cors, Hosts};
-use std::{collections::BTreeSet, time::Duration};
+use quorate_web::{Cors, Hosts, V2Access};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 /// Upper bound of `--max-request-bytes`. All members must be able to receive a request that one member
 /// accepts, even if their own flag is lower. This is half of the maximum command size, because the command of
@@ -24,7 +24,7 @@ pub(super) struct ApiFlags {
     /// Serve the web console to browsers at /. It needs --enable-grpc-gateway
     #[arg(long, default_value = "true")]
     pub console: bool,
-    /// Serve the v2 API under /v2/. While only v3 authentication is enabled, only v3 users with the role root
+    /// Serve the v2 API under /v2/. While v3 authentication is enabled, only v3 users with the role root
     /// are served, unless this is set to true explicitly
     #[arg(long, default_value = "true")]
     pub enable_v2: bool,
@@ -101,6 +101,23 @@ impl ApiFlags {
         };
         Hosts::Own(advertised.iter().filter_map(name).collect())
     }
+}
+
+/// etcd serves v2 under every host name, so its clients may use one that this member does not know.
+pub(super) fn host_warning(config: &Config) -> Option<String> {
+    let is_exposed = |url: &Url| match url.address() {
+        Address::Tcp { host, .. } => {
+            !url.is_secure() && host != "localhost" && !host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        }
+        Address::Unix(_) => false,
+    };
+    let is_restricted = matches!(config.hosts, Hosts::Own(_)) && config.cors != Cors::Any;
+    let mut urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
+    (config.v2 == V2Access::Open && is_restricted && urls.any(is_exposed)).then(|| {
+        "without TLS, v2 clients must call this member by an IP address or by a name in --advertise-client-urls; \
+         for other names, list all in --host-whitelist"
+            .into()
+    })
 }
 
 fn cors(text: &str) -> Result<Cors, ValueError> {

@@ -11,7 +11,7 @@ const TTL: Duration = Duration::from_secs(300);
 #[derive(Args)]
 pub(super) struct AuthFlags {
     /// Token type: "simple", or "jwt" with sign-method=, priv-key=, pub-key= and ttl=, comma separated
-    #[arg(long, default_value = "simple", value_parser = auth_token)]
+    #[arg(long, default_value = "simple", value_parser = auth_token, value_name = super::flags::SECRET)]
     pub auth_token: AuthToken,
     /// Seconds after its last use until a token of type "simple" expires
     #[arg(long, default_value = "300", value_parser = seconds)]
@@ -111,7 +111,6 @@ mod tests {
             ("jwt", "invalid auth signature method \"\""),
             ("jwt,sign-method=RS1", "invalid auth signature method \"RS1\""),
             ("jwt,sign-method=none", "invalid auth signature method \"none\""),
-            ("jwt,sign-method=ES512", "ES512 is not supported"),
             ("jwt,sign-method=RS256,ttl=soon", "ttl must be a duration"),
             ("jwt,sign-method=RS256,ttl", "options must have the form NAME=VALUE"),
             ("jwt,sign-method=RS256,ttl=1m=2m", "options must have the form NAME=VALUE"),

@@ -33,10 +33,13 @@ pub struct BackupSettings {
     /// (default: the newest)
     #[arg(long)]
     pub restore_at: Option<String>,
-    /// Number that --restore-from adds to the revision, so that no revision repeats; older revisions count as
+    /// Least number that --restore-from adds to the revision, so that no revision repeats; older revisions count as
     /// compacted. 0 keeps the history
     #[arg(long, default_value = "1000000000", value_parser = clap::value_parser!(i64).range(0..1 << 62))]
     pub restore_bump_revision: i64,
+    /// Let --restore-from restore data without authentication, although the saved cluster may have enabled it later
+    #[arg(long)]
+    pub restore_without_login: bool,
 }
 
 fn location(text: &str) -> Result<String, ValueError> {

@@ -8,11 +8,13 @@ pub const UNSENT_BYTES_MAX: usize = 64 << 20;
 pub const PIECE_BYTES: usize = 4 << 20;
 /// Pieces that are sent at the same time, or that a reader keeps in memory.
 pub const PIECES_AT_ONCE: usize = 4;
+/// Requests that read or delete small objects at the same time.
+pub const REQUESTS_AT_ONCE: usize = 16;
 /// Retries of one request, before its error is reported.
 pub const RETRIES: usize = 3;
 /// Time limit for a request with its whole response.
 pub const REQUEST_LIMIT: Duration = Duration::from_secs(30);
-/// A larger response is an error.
+/// A larger object is an error.
 pub const BODY_BYTES_MAX: usize = 1 << 30;
 /// The small objects of a minute or an hour are merged this long after its end.
 pub const MERGE_DELAY: Duration = Duration::from_secs(30);

@@ -2,6 +2,7 @@
 
 use super::{
     feature_gates::FeatureGates,
+    flags::SECRET,
     notation::{Urls, ValueError, listen_urls, milliseconds, urls},
 };
 use crate::resolve::lead_to_same;
@@ -24,7 +25,7 @@ pub(super) struct MemberFlags {
     /// Directory of the write-ahead log [default: inside the data directory]
     #[arg(long)]
     pub wal_dir: Option<PathBuf>,
-    /// YAML or JSON file with all settings, named like the flags. Other flags and the environment are then
+    /// YAML or JSON file with all settings, in the format of etcd. Other flags and the environment are then
     /// ignored
     #[arg(long)]
     pub config_file: Option<PathBuf>,
@@ -74,7 +75,7 @@ pub(super) struct ClusterFlags {
     #[arg(long)]
     pub auto_join: bool,
     /// Name of the cluster, equal on all members. Prevents members of different clusters from connecting
-    #[arg(long, default_value = DEFAULT_TOKEN)]
+    #[arg(long, default_value = DEFAULT_TOKEN, value_name = SECRET)]
     pub initial_cluster_token: String,
     /// URLs at which other members reach this member, comma separated
     #[arg(long, default_value = "http://localhost:2380", value_parser = urls)]
@@ -107,9 +108,10 @@ pub(super) struct ClusterFlags {
     /// data. Acts once: later starts ignore the flag while it stays set
     #[arg(long)]
     pub force_new_cluster: bool,
-    /// With --force-new-cluster: number to add to the revision; earlier revisions count as compacted
-    #[arg(long, default_value = "0", value_parser = bump_amount)]
-    pub force_new_cluster_bump_amount: i64,
+    /// With --force-new-cluster: least number to add to the revision, so that no revision repeats; earlier revisions
+    /// count as compacted. 0 keeps the history (default: 1000000000, or 0 if this member is alone already)
+    #[arg(long, value_parser = bump_amount)]
+    pub force_new_cluster_bump_amount: Option<i64>,
 }
 
 impl ClusterFlags {

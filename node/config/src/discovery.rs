@@ -2,6 +2,7 @@
 //! of its cluster, in place of `--initial-cluster`.
 
 use super::{
+    flags::SECRET,
     given::Given,
     notation::{List, ValueError, duration},
 };
@@ -47,7 +48,7 @@ pub struct Registry {
     pub endpoints: List,
     /// Name of the new cluster in the cluster of --discovery-endpoints, equal on all members. Use a new one
     /// for each cluster
-    #[arg(id = "discovery-token", long, default_value = "")]
+    #[arg(id = "discovery-token", long, default_value = "", value_name = SECRET)]
     pub token: String,
     /// Time to connect to an endpoint of --discovery-endpoints
     #[arg(id = "discovery-dial-timeout", long, default_value = "2s", value_parser = duration)]
@@ -77,10 +78,10 @@ pub struct Registry {
     #[arg(id = "discovery-key", long, default_value = "")]
     pub key_file: String,
     /// User of --discovery-endpoints, optionally with the password, as NAME:PASSWORD
-    #[arg(id = "discovery-user", long, default_value = "")]
+    #[arg(id = "discovery-user", long, default_value = "", value_name = SECRET)]
     pub user: String,
     /// Password of --discovery-user
-    #[arg(id = "discovery-password", long, default_value = "")]
+    #[arg(id = "discovery-password", long, default_value = "", value_name = SECRET)]
     pub password: String,
 }
 

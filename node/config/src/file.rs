@@ -1,105 +1,207 @@
-//! `--config-file`: the flags of a member as YAML or JSON, in the structure of etcd's configuration file.
+//! `--config-file`: the settings of a member as YAML or JSON. A file means what it means in etcd, and may also have
+//! the flags that only Quorate has.
 
-use crate::flags::{self, Kind};
-use anyhow::{Context, Result, ensure};
-use serde_json::{Map, Value};
-use std::{collections::BTreeMap, fs::File, io::Read, path::Path};
+mod document;
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
+use crate::{
+    flags::{self, Flag, Kind, Support},
+    text_file::{self, TEXT_BYTES_MAX},
+};
+use anyhow::{Context, Result, bail, ensure};
+use document::Node;
+use std::{collections::BTreeMap, path::Path};
 
-/// Blocks of settings, with the prefix of their flags: first for settings that begin with `allowed-`, then
-/// for all others.
-const BLOCKS: [(&str, &str, &str); 4] = [
-    ("client-transport-security", "client-cert-", ""),
-    ("peer-transport-security", "peer-cert-", "peer-"),
-    ("discovery-config", "discovery-", "discovery-"),
-    ("socket-options", "socket-", "socket-"),
+const CLIENTS: &str = "client-transport-security";
+const PEERS: &str = "peer-transport-security";
+
+/// The settings of both blocks for TLS, with their flag for clients and their flag for peers.
+const TLS: [(&str, &str, &str); 9] = [
+    ("cert-file", "cert-file", "peer-cert-file"),
+    ("key-file", "key-file", "peer-key-file"),
+    ("client-cert-file", "client-cert-file", "peer-client-cert-file"),
+    ("client-key-file", "client-key-file", "peer-client-key-file"),
+    ("client-cert-auth", "client-cert-auth", "peer-client-cert-auth"),
+    ("trusted-ca-file", "trusted-ca-file", "peer-trusted-ca-file"),
+    ("auto-tls", "auto-tls", "peer-auto-tls"),
+    ("allowed-cn", "client-cert-allowed-cn", "peer-cert-allowed-cn"),
+    ("allowed-hostname", "client-cert-allowed-hostname", "peer-cert-allowed-hostname"),
 ];
+
+/// The other blocks and settings in blocks, each with its flag.
+const NESTED: [(&str, &str, &str); 16] = [
+    (PEERS, "skip-client-san-verification", "peer-skip-client-san-verification"),
+    ("socket-options", "reuse-port", "socket-reuse-port"),
+    ("socket-options", "reuse-address", "socket-reuse-address"),
+    ("discovery-config", "token", "discovery-token"),
+    ("discovery-config.client", "endpoints", "discovery-endpoints"),
+    ("discovery-config.client", "request-timeout", "discovery-request-timeout"),
+    ("discovery-config.client", "dial-timeout", "discovery-dial-timeout"),
+    ("discovery-config.client", "keepalive-time", "discovery-keepalive-time"),
+    ("discovery-config.client", "keepalive-timeout", "discovery-keepalive-timeout"),
+    ("discovery-config.client.secure", "cert", "discovery-cert"),
+    ("discovery-config.client.secure", "key", "discovery-key"),
+    ("discovery-config.client.secure", "cacert", "discovery-cacert"),
+    ("discovery-config.client.secure", "insecure-transport", "discovery-insecure-transport"),
+    ("discovery-config.client.secure", "insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify"),
+    ("discovery-config.client.auth", "username", "discovery-user"),
+    ("discovery-config.client.auth", "password", "discovery-password"),
+];
+
+/// Further places of settings that only turn certificates away. etcd's blocks have no revocation list, but it also
+/// fills the fields of its Go structs by their names.
+const RESTRICTIONS: [(&str, &str, &str); 9] = [
+    ("clienttlsinfo", "crlfile", "client-crl-file"),
+    ("clienttlsinfo", "allowedcn", "client-cert-allowed-cn"),
+    ("clienttlsinfo", "allowedhostname", "client-cert-allowed-hostname"),
+    ("peertlsinfo", "crlfile", "peer-crl-file"),
+    ("peertlsinfo", "allowedcn", "peer-cert-allowed-cn"),
+    ("peertlsinfo", "allowedhostname", "peer-cert-allowed-hostname"),
+    (CLIENTS, "client-crl-file", "client-crl-file"),
+    (PEERS, "crl-file", "peer-crl-file"),
+    (PEERS, "peer-crl-file", "peer-crl-file"),
+];
+
+/// The block, the setting and the flag of everything that etcd reads only from a block.
+fn in_blocks() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
+    let tls = TLS.into_iter().flat_map(|(name, client, peer)| [(CLIENTS, name, client), (PEERS, name, peer)]);
+    tls.chain(NESTED)
+}
 
 /// The content of a configuration file.
 #[derive(PartialEq, Eq, Debug, Default)]
 pub struct FileSettings {
     /// The value of each setting, by the name of its flag.
     pub values: BTreeMap<&'static str, String>,
-    /// The names of settings that match no flag.
-    pub unknown: Vec<String>,
+    /// The parts without an effect, for warnings.
+    pub ignored: Vec<String>,
 }
 
 impl FileSettings {
     /// # Errors
     /// The file cannot be read or parsed. The error names the path, and its source gives the reason.
     pub fn read(path: &Path) -> Result<Self> {
-        let mut text = String::new();
-        let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
         let file = format!("{} (--config-file)", path.display());
-        let bytes = read.with_context(|| format!("cannot read {file}"))? as u64;
-        ensure!(
-            bytes <= FILE_BYTES_MAX,
-            "cannot read {file}: the file is longer than {FILE_BYTES_MAX} bytes"
-        );
+        let text = text_file::read(path, TEXT_BYTES_MAX).with_context(|| format!("cannot read {file}"))?;
         Self::parse(&text).context(file)
     }
 
     /// # Errors
-    /// Invalid YAML, or a setting with a nested value.
+    /// Invalid YAML, or a setting with a value of the wrong kind.
     pub fn parse(text: &str) -> Result<Self> {
-        // The text of a YAML error already contains its cause.
-        let settings: Option<BTreeMap<String, Value>> =
-            serde_saphyr::from_str(text).map_err(anyhow::Error::msg)?;
+        let (first, has_more) = document::parse(text)?;
         let mut known = Self::default();
-        for (name, value) in settings.unwrap_or_default() {
-            match (BLOCKS.iter().find(|(block, ..)| *block == name), &value) {
-                (Some((_, allowed, others)), Value::Object(settings)) => {
-                    known.set_block(&name, [allowed, others], settings)?
-                }
-                _ => known.set(&name, name.clone(), &value)?,
+        known.ignored.extend(has_more.then(|| "everything after the first YAML document".to_owned()));
+        let settings = match first {
+            Node::Null => BTreeMap::new(),
+            Node::Map(settings) => settings,
+            _ => bail!("expected lines of the form `NAME: VALUE`"),
+        };
+        let mut settings = Vec::from_iter(settings.iter().map(|(name, value)| (folded(name), value)));
+        // The older name of a flag is applied first, so that the newer name wins.
+        settings.sort_by_key(|(name, _)| !name.starts_with("experimental-"));
+        let mut outside = Vec::new();
+        for (name, value) in &settings {
+            let Some(flag) = flags::find(name) else {
+                known.set_nested("", name, value)?;
+                continue;
+            };
+            match in_blocks().find(|(.., known)| *known == flag.name) {
+                Some((block, inner, _)) => outside.push((flag, block, inner, name, value)),
+                None => known.set(&flag, name, value)?,
+            }
+        }
+        // etcd ignores these. They count only if it could not make sense of the file without them.
+        for (flag, block, inner, name, value) in outside {
+            let has_block = settings.iter().any(|(name, _)| block.split('.').next() == Some(name.as_str()));
+            if !has_block && known.needs(block) {
+                known.set(&flag, name, value)?;
+            } else {
+                known.ignored.push(format!("{name}, which counts only as {inner} in the block {block},"));
             }
         }
         Ok(known)
     }
 
-    /// A block within a block only groups its settings.
-    fn set_block(&mut self, name: &str, prefixes: [&str; 2], settings: &Map<String, Value>) -> Result<()> {
-        for (inner, value) in settings {
-            let path = format!("{name}.{inner}");
-            let prefix = prefixes[usize::from(!inner.starts_with("allowed-"))];
-            match value {
-                Value::Object(settings) => self.set_block(&path, prefixes, settings)?,
-                _ if inner.starts_with(prefix) => self.set(inner, path, value)?,
-                _ => self.set(&format!("{prefix}{inner}"), path, value)?,
+    fn needs(&self, block: &str) -> bool {
+        let any = |flags: &[&str], test: fn(&str) -> bool| {
+            flags.iter().filter_map(|flag| self.values.get(flag)).any(|value| test(value))
+        };
+        let is_secure = |urls: &str| urls.contains("https:") || urls.contains("unixs:");
+        match block {
+            CLIENTS => {
+                any(&["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"], is_secure)
             }
+            PEERS => any(&["listen-peer-urls"], is_secure),
+            "socket-options" => true,
+            _ => !any(&["initial-cluster", "discovery-srv"], |_| true),
+        }
+    }
+
+    /// `parent` has the names of the enclosing blocks, separated by dots.
+    fn set_nested(&mut self, parent: &str, name: &str, value: &Node) -> Result<()> {
+        let path = &if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") };
+        let places = || in_blocks().chain(RESTRICTIONS);
+        let place = places().find(|&(block, inner, _)| (block, inner) == (parent, name));
+        match (place, value) {
+            (Some((.., flag)), _) => self.set(&flags::find(flag).expect("a known flag"), path, value)?,
+            _ if name.contains('.') || places().all(|(block, ..)| block != path) => {
+                self.ignored.push(format!("the unknown setting {path}"));
+            }
+            (None, Node::Null) => {}
+            (None, Node::Map(settings)) => {
+                for (name, value) in settings {
+                    self.set_nested(path, &folded(name), value)?;
+                }
+            }
+            _ => bail!("{path} must be a block of indented lines of the form `NAME: VALUE`"),
         }
         Ok(())
     }
 
-    /// A null or empty value does not set the flag.
-    fn set(&mut self, flag: &str, name: String, value: &Value) -> Result<()> {
-        let Some(flag) = flags::find(flag) else {
-            self.unknown.push(name);
-            return Ok(());
-        };
-        let nested = || format!("{name} must be one value or a list of values");
+    /// A null changes nothing, and an empty value selects the default.
+    fn set(&mut self, flag: &Flag<'static>, name: &str, value: &Node) -> Result<()> {
         let text = match value {
-            Value::Null => return Ok(()),
+            Node::Null => return Ok(()),
             // Go writes durations to JSON as nanoseconds.
-            Value::Number(nanos) if flag.kind == Kind::Duration => format!("{nanos}ns"),
-            Value::Array(items) => {
-                items.iter().map(plain).collect::<Option<Vec<_>>>().with_context(nested)?.join(",")
+            Node::Number(nanos) if flag.kind == Kind::Duration => format!("{nanos}ns"),
+            Node::Number(years) if flag.name == "self-signed-cert-validity" && years == "0" => String::new(),
+            Node::Boolean(false) if flag.name == "proxy" => "off".into(),
+            Node::Boolean(value) if flag.kind == Kind::Boolean || flag.support != Support::Served => {
+                value.to_string()
             }
-            value => plain(value).with_context(nested)?,
+            Node::List(items) => {
+                let items = items.iter().map(|item| plain(name, item)).collect::<Result<Vec<_>>>()?;
+                // Each of these would allow other names than the one that is written.
+                let is_odd = |item: &&str| item.is_empty() || item.contains(',') || item.trim() != *item;
+                ensure!(
+                    !flag.name.contains("-allowed-") || !items.iter().any(is_odd),
+                    "{name} has a name that is empty, has a comma, or begins or ends with a space: write each name \
+                     as an item of its own"
+                );
+                items.join(",")
+            }
+            value => plain(name, value)?.to_owned(),
         };
-        if !text.is_empty() {
+        // With an empty token type, etcd accepts no password. The parser of the flag rejects it.
+        if text.is_empty() && flag.name != "auth-token" {
+            self.values.remove(flag.name);
+        } else {
             self.values.insert(flag.name, text);
         }
         Ok(())
     }
 }
 
-fn plain(value: &Value) -> Option<String> {
+/// Go compares names without regard to case. Two letters outside of ASCII count as `k` and `s` for that.
+fn folded(name: &str) -> String {
+    name.to_ascii_lowercase().replace('\u{212a}', "k").replace('\u{17f}', "s")
+}
+
+fn plain<'a>(name: &str, value: &'a Node) -> Result<&'a str> {
     match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-        Value::Null | Value::Array(_) | Value::Object(_) => None,
+        Node::Text(text) | Node::Number(text) => Ok(text),
+        Node::Boolean(value) => bail!("YAML reads the value of {name} as {value}: put it in quotes"),
+        Node::Null | Node::List(_) | Node::Map(_) => bail!("{name} must be one value or a list of values"),
     }
 }
 
@@ -161,9 +263,10 @@ mod tests {
     #[test]
     fn unknown_settings_are_reported_and_invalid_values_rejected() {
         let read = FileSettings::parse("nonsense: 1\npeer-transport-security: {odd: x}\n").unwrap();
+        assert!(read.values.is_empty());
         assert_eq!(
-            (read.values.len(), read.unknown),
-            (0, vec!["nonsense".to_owned(), "peer-transport-security.odd".to_owned()])
+            read.ignored,
+            ["the unknown setting nonsense", "the unknown setting peer-transport-security.odd"]
         );
         assert_eq!(
             FileSettings::parse("name: {a: b}").unwrap_err().to_string(),
@@ -172,5 +275,63 @@ mod tests {
         assert!(FileSettings::parse("name: 'a").is_err());
         let error = FileSettings::read(Path::new("/nonexistent")).unwrap_err();
         assert!(format!("{error:#}").starts_with("cannot read /nonexistent (--config-file): "));
+    }
+
+    fn shown(text: &str) -> String {
+        Vec::from_iter(parse(text).iter().map(|(name, value)| format!("{name}={value}"))).join(" ")
+    }
+
+    #[test]
+    fn a_file_is_read_by_the_rules_of_etcds_libraries() {
+        for (text, expected) in [
+            ("quota-backend-bytes: 8e+09", "quota-backend-bytes=8000000000"),
+            ("corrupt-check-time: 3.6e+12", "corrupt-check-time=3600000000000ns"),
+            ("max-txn-ops: 0100", "max-txn-ops=64"),
+            ("proxy: off\npre-vote: no", "pre-vote=false proxy=off"),
+            ("name: a\nname: b", "name=b"),
+            ("name: a\nName: b", "name=a"),
+            ("NAME: a\nname:", "name=a"),
+            ("NAME: a\nname: ''", ""),
+            ("---\nname: a\n---\n", "name=a"),
+            ("name: a\n---\nname: b", "name=a"),
+            ("corrupt-check-time: 1h\nexperimental-corrupt-check-time: 2h", "corrupt-check-time=1h"),
+            ("x: &x {name: a}\nname: b\n<<: *x", "name=a"),
+            ("x: &x {name: a}\n<<: *x\nname: b", "name=b"),
+            ("<<: [{name: a}, {name: b, metrics: basic}]", "metrics=basic name=a"),
+            ("ClientTLSInfo: {CRLFile: list}", "client-crl-file=list"),
+            ("discovery-config: {client: {auth: {username: ann}}}", "discovery-user=ann"),
+        ] {
+            assert_eq!(shown(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_setting_outside_of_its_block_counts_only_if_etcd_could_not_start() {
+        let secure = "listen-peer-urls: https://a:1\npeer-cert-file: outside\n";
+        assert_eq!(shown(secure), "listen-peer-urls=https://a:1 peer-cert-file=outside");
+        assert_eq!(shown("peer-cert-file: outside"), "");
+        let read =
+            FileSettings::parse(&format!("{secure}peer-transport-security: {{cert-file: inside}}")).unwrap();
+        assert_eq!(read.values["peer-cert-file"], "inside");
+        assert!(read.ignored[0].starts_with("peer-cert-file, which counts only as cert-file in the block"));
+    }
+
+    #[test]
+    fn values_that_would_be_misread_are_rejected() {
+        for (text, expected) in [
+            ("name: no", "put it in quotes"),
+            ("client-transport-security: [client-cert-auth: true]", "must be a block"),
+            ("client-transport-security: {allowed-cn: ['a,b']}", "an item of its own"),
+            ("client-transport-security: {allowed-cn: ['']}", "an item of its own"),
+            ("ETCD_NAME=a", "`NAME: VALUE`"),
+        ] {
+            let error = FileSettings::parse(text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn each_setting_of_a_block_has_a_flag() {
+        assert!(in_blocks().chain(RESTRICTIONS).all(|(.., flag)| flags::find(flag).is_some()));
     }
 }

@@ -22,9 +22,8 @@ use std::{any::TypeId, error::Error, path::PathBuf, sync::LazyLock, time::Durati
 /// The etcd release with which this release is compatible. Clients parse it: only digits and dots.
 pub const ETCD_VERSION: &str = "3.7.5";
 
-/// Flags with text that a bug report may show.
-const PUBLIC_TEXTS: &str = "name initial-cluster initial-cluster-state feature-gates auto-compaction-mode backup-to \
-    restore-from restore-at tls-min-version tls-max-version cipher-suites enable-v2 log-level log-format metrics";
+/// A flag with this `value_name` is secret: reports and pages hide its value.
+pub(super) const SECRET: &str = "SECRET";
 
 #[derive(Args)]
 pub(super) struct Flags {
@@ -86,6 +85,9 @@ static COMMAND: LazyLock<Command> = LazyLock::new(|| {
 /// Sets the placeholder in `--flag=<VALUE>`, and gives booleans the notation of Go.
 fn adapt_to_type(arg: Arg) -> Arg {
     let flag = Flag::of(&arg);
+    if flag.is_secret() {
+        return arg;
+    }
     let value_type = arg.get_value_parser().type_id();
     if value_type == TypeId::of::<bool>() {
         let default = if flag.default == "true" { "true" } else { "false" };
@@ -152,13 +154,13 @@ impl<'a> Flag<'a> {
         self.arg.get_help().map(ToString::to_string).unwrap_or_default()
     }
 
-    /// Whether the value is a number, a switch, a path, an address or a word from a list, and so no secret.
+    fn is_secret(&self) -> bool {
+        matches!(self.arg.get_value_names(), Some([name]) if name == SECRET)
+    }
+
+    /// Whether reports may show the value. Flags without an effect declare nothing, so their text stays hidden.
     pub fn is_public(&self) -> bool {
-        let placeholder = self.arg.get_value_names().and_then(<[_]>::first).map_or("", |name| name.as_str());
-        self.kind != Kind::Text
-            || self.default.parse::<u64>().is_ok()
-            || ["FILE", "DIRECTORY", "URLS"].contains(&placeholder) && self.support == Support::Served
-            || PUBLIC_TEXTS.split_whitespace().any(|name| name == self.name)
+        !self.is_secret() && (self.support == Support::Served || self.kind != Kind::Text)
     }
 
     pub fn is_default(&self, value: &str) -> bool {

@@ -40,7 +40,7 @@ impl Given {
         self.values.contains_key(name)
     }
 
-    /// The values for a bug report. A value is hidden unless its flag is known to have no secret.
+    /// The values for a bug report. Secret ones are hidden.
     pub fn public_values(&self) -> BTreeMap<String, String> {
         let public = |name: &str, value: &String| {
             // A URL may have a password or a token.
@@ -49,6 +49,16 @@ impl Given {
             if is_public { value.clone() } else { "(hidden)".into() }
         };
         self.values.iter().map(|(name, value)| ((*name).to_owned(), public(name, value))).collect()
+    }
+
+    /// The command line, for every client. It needs no login, so it has nothing from the environment or a file.
+    pub fn public_arguments(&self) -> Vec<String> {
+        if let Some(file) = &self.file {
+            return vec![format!("--config-file={}", file.display())];
+        }
+        let values = self.public_values().into_iter();
+        let arguments = values.filter(|(name, _)| !self.from_environment.contains(name.as_str()));
+        arguments.map(|(name, value)| format!("--{name}={value}")).collect()
     }
 
     /// The place where a flag was set, for messages.

@@ -15,6 +15,7 @@ mod backup;
 pub mod bucket_limits;
 mod cluster;
 pub mod discovery;
+pub mod dns;
 mod feature_gates;
 pub mod file;
 pub mod flags;
@@ -29,6 +30,7 @@ pub mod resolve;
 mod security;
 mod sources;
 mod storage;
+pub mod text_file;
 pub mod tls;
 
 pub use api::{Keepalive, MAX_REQUEST_BYTES_CEILING};
@@ -99,6 +101,8 @@ pub struct Config {
     pub checks_peer_addresses: bool,
     /// File with the master keys. If there is one, the data directory is encrypted.
     pub encryption_key_file: Option<PathBuf>,
+    /// Whether an encrypted member may import the data of etcd, although etcd's files stay readable.
+    pub keeps_plain_etcd_files: bool,
     /// The continuous backup, and the restore from it.
     pub backup: BackupSettings,
     /// The client URLs that the list of members shows for this member.
@@ -123,9 +127,10 @@ pub struct Config {
     pub auto_join: bool,
     /// Makes the ids of a new cluster differ from those of other clusters with the same addresses.
     pub initial_cluster_token: String,
-    /// If set, this member continues as a cluster of one, because the other members are lost. The value is
-    /// the number to add to the revision.
-    pub force_new_cluster: Option<i64>,
+    /// This member continues as a cluster of one, because the other members are lost.
+    pub force_new_cluster: bool,
+    /// The least number to add to the revision then, if the operator has chosen one.
+    pub force_new_cluster_bump: Option<i64>,
     /// At least one flag that identifies the member of a new cluster was set.
     pub has_founding_flags: bool,
     /// The time between two heartbeats of a leader.
@@ -206,6 +211,8 @@ pub struct Config {
     pub spans: Option<SpanSettings>,
     /// The flags that were set, by name. Values that may be secret are hidden.
     pub public_flags: BTreeMap<String, String>,
+    /// The part of `public_flags` that is from the command line, as `--name=value`.
+    pub public_arguments: Vec<String>,
     /// Logged after logging has started.
     pub warnings: Vec<String>,
 }
@@ -306,7 +313,8 @@ impl Config {
             initial_cluster_state: cluster.initial_cluster_state,
             auto_join: cluster.auto_join,
             initial_cluster_token: cluster.initial_cluster_token,
-            force_new_cluster: cluster.force_new_cluster.then_some(cluster.force_new_cluster_bump_amount),
+            force_new_cluster: cluster.force_new_cluster,
+            force_new_cluster_bump: cluster.force_new_cluster_bump_amount,
             heartbeat_interval: Duration::from_millis(cluster.heartbeat_interval),
             election_timeout: Duration::from_millis(cluster.election_timeout),
             pre_vote: cluster.pre_vote,
@@ -322,7 +330,13 @@ impl Config {
             corrupt_check_time: Some(storage.corrupt_check_time)
                 .filter(|time| !time.is_zero())
                 .unwrap_or(CORRUPT_CHECK_TIME),
-            backup: BackupSettings { backup_encryption_key_file: backup_keys, ..flags.backup },
+            backup: BackupSettings {
+                backup_encryption_key_file: backup_keys,
+                // The file enables authentication before the first client is served.
+                restore_without_login: flags.backup.restore_without_login || auth.users_file.is_some(),
+                ..flags.backup
+            },
+            keeps_plain_etcd_files: storage.keep_plain_etcd_files,
             encryption_key_file: storage.encryption_key_file,
             unsafe_no_fsync: storage.unsafe_no_fsync,
 
@@ -356,6 +370,7 @@ impl Config {
             listen_metrics_urls: logs.listen_metrics_urls.unwrap_or_default(),
             spans: flags.tracing.enable_distributed_tracing.then_some(flags.tracing.spans),
             public_flags: given.public_values(),
+            public_arguments: given.public_arguments(),
             warnings: Vec::new(),
         };
         ensure!(
@@ -373,6 +388,7 @@ impl Config {
         let mut warnings = given.warnings;
         warnings.extend(config.feature_gates.warnings());
         warnings.extend(config.unsafe_no_fsync.then(|| FSYNC_WARNING.into()));
+        warnings.extend(api::host_warning(&config));
         warnings.extend(auth.auth_token.warning);
         security::check(&config, &mut warnings)?;
         Ok(Self { warnings, ..config })
@@ -381,8 +397,9 @@ impl Config {
 
 /// Checks the rules that the parser of a single value cannot check.
 fn check(flags: &Flags, given: &Given) -> Result<()> {
+    // etcd has this rule only for flags and variables.
     ensure!(
-        given.is_set("advertise-client-urls") || !given.is_set("listen-client-urls"),
+        given.file.is_some() || given.is_set("advertise-client-urls") || !given.is_set("listen-client-urls"),
         "--advertise-client-urls is required when --listen-client-urls is set explicitly"
     );
     // An empty value probably comes from an unset variable, and would turn encryption off.

@@ -1,6 +1,7 @@
 //! The flags for the process log, the audit log, metrics and tracing.
 
 use super::{
+    flags::SECRET,
     given::Given,
     notation::{Urls, ValueError, duration, listen_urls, one_of},
 };
@@ -83,7 +84,7 @@ pub struct SpanSettings {
     #[arg(id = "distributed-tracing-service-name", long, default_value = "etcd")]
     pub service_name: String,
     /// Name of this member in spans (service.instance.id), different for each member
-    #[arg(id = "distributed-tracing-instance-id", long, default_value = "")]
+    #[arg(id = "distributed-tracing-instance-id", long, default_value = "", value_name = SECRET)]
     pub instance_id: String,
     /// Requests to trace out of a million. Requests that belong to a traced operation of their client are
     /// always traced

@@ -41,9 +41,9 @@ shares! {
     PROPOSALS: 16, "pending proposals";
     WATCH_RESPONSES: 32, "watch responses not yet read by clients, over all workers";
     STREAMS: 72, "open RPCs of clients, and the first bytes of requests that wait";
-    UNAPPLIED_LOG: 32, "log entries not yet applied";
+    UNAPPLIED_LOG: 24, "log entries not yet applied";
     PEER_INBOX: 16, "received messages of other members, not yet processed";
-    UNPERSISTED: 8, "rows not yet written to the state store";
+    UNPERSISTED: 16, "rows not yet written to the state store; at most 64 MiB";
     BLOCK_CACHE: 4, "cached blocks of the state store's tables";
     VALUE_MEMTABLE: 4, "newest values of the state store, not yet in a file; at most 8 MiB";
     MEMTABLE: 1, "newest rows of another keyspace of the state store; at most 8 MiB";
@@ -151,6 +151,22 @@ fn limit(root: &Path) -> Limit {
     }
 }
 
+/// Whether a control group of this process has less than an eighth of its limit left, beside the cache of files. Only
+/// version 2 counts, because only there can the kernel end all processes of a group for one of them.
+#[must_use]
+pub fn is_group_nearly_full(root: &Path) -> bool {
+    let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
+    let Some(own) = groups.lines().find_map(|line| line.strip_prefix("0::/")) else { return false };
+    let is_nearly_full = |group: &Path| {
+        let read = |file| fs::read_to_string(root.join("sys/fs/cgroup").join(group).join(file)).ok();
+        let limit: u64 = read("memory.max")?.trim().parse().ok()?;
+        let statistics = read("memory.stat")?;
+        let bytes = |name| statistics.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+        Some(bytes("anon ")? + bytes("shmem ").unwrap_or(0) > limit - limit / 8)
+    };
+    Path::new(own).ancestors().any(|group| is_nearly_full(group) == Some(true))
+}
+
 /// The lowest limit of the process's control group and its parents (cgroups(7)). Version 2 has one hierarchy
 /// with `memory.max`. Version 1 has a hierarchy for memory with `memory.limit_in_bytes`.
 fn cgroup_limit(root: &Path) -> Option<u64> {
@@ -253,5 +269,21 @@ mod tests {
         assert!(SHARES.iter().map(|(_, share)| share.parts).sum::<u64>() < WHOLE);
         assert_eq!(MemoryBudget::default().of(ANSWERS), 256 << 20);
         assert_eq!(MemoryBudget::default().of(LOG_TAIL), 8 << 20);
+    }
+
+    #[test]
+    fn a_group_is_nearly_full_only_without_the_cache_of_files() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |path: &str, text: &str| {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(path, text)).unwrap();
+        };
+        write("proc/self/cgroup", "0::/pod/member\n");
+        write("sys/fs/cgroup/pod/member/memory.max", "max\n");
+        write("sys/fs/cgroup/pod/memory.max", "800\n");
+        for (statistics, expected) in [("anon 600\nfile 200\n", false), ("anon 720\nfile 10\n", true)] {
+            write("sys/fs/cgroup/pod/memory.stat", statistics);
+            assert_eq!(is_group_nearly_full(root.path()), expected);
+        }
     }
 }

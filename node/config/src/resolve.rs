@@ -1,10 +1,8 @@
 //! Compares URLs by the addresses of their hosts.
 
+use crate::dns;
 use quorate_web::url::{Address, Url};
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, ToSocketAddrs},
-};
+use std::{collections::BTreeSet, net::IpAddr};
 
 /// Whether two lists of URLs lead to the same addresses, as etcd compares them: a host name equals its
 /// address, and all forms of an address are equal. Blocks on the resolver if only hosts differ.
@@ -36,8 +34,8 @@ pub fn reach_same(one: &Url, other: &Url) -> bool {
 }
 
 fn addresses(host: &str) -> Option<BTreeSet<IpAddr>> {
-    let found = (host, 0).to_socket_addrs().ok()?;
-    Some(found.map(|address| address.ip().to_canonical()).collect())
+    let found = dns::wait_for_addresses(host, 0).ok()?;
+    Some(found.iter().map(|address| address.ip().to_canonical()).collect())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use super::{
 use anyhow::{Result, bail};
 use clap::Args;
 use std::path::PathBuf;
-use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite, crypto::ring};
+use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite, crypto::aws_lc_rs};
 
 #[derive(Args)]
 pub(super) struct ClientTlsFlags {
@@ -76,7 +76,7 @@ pub(super) struct PeerTlsFlags {
     /// Private key of --peer-client-cert-file, in PEM
     #[arg(long)]
     pub peer_client_key_file: Option<PathBuf>,
-    /// Accept members that connect from an address that is not in their certificate
+    /// Accept members that connect from an address that is not in their certificate, also if it has no address
     #[arg(long)]
     pub peer_skip_client_san_verification: bool,
     /// Generate the certificate for members if --peer-cert-file is not set. Connections are encrypted, but
@@ -247,7 +247,7 @@ fn protocol(flags: &TlsFlags) -> Result<Protocol> {
 
 /// The supported TLS 1.2 suite of this name. The names are those of Go.
 fn cipher_suite(name: &str) -> Option<CipherSuite> {
-    let of_tls12 = ring::ALL_CIPHER_SUITES.iter().filter(|suite| suite.tls13().is_none());
+    let of_tls12 = aws_lc_rs::ALL_CIPHER_SUITES.iter().filter(|suite| suite.tls13().is_none());
     of_tls12.map(SupportedCipherSuite::suite).find(|suite| suite.as_str() == Some(name))
 }
 
@@ -292,16 +292,18 @@ pub(super) fn check(config: &Config, warnings: &mut Vec<String>) -> Result<()> {
             ));
         }
     }
-    let asking = [
-        (client_tls, "client-cert-auth", "trusted-ca-file"),
-        (peer_tls, "peer-client-cert-auth", "peer-trusted-ca-file"),
-    ];
-    for (tls, flag, missing) in asking {
-        if tls.own.is_some() && tls.client_cert_auth && tls.trusted_ca_file.is_none() {
-            warnings.push(format!(
-                "--{flag} without --{missing} accepts certificates signed by any CA that this system \
-                 trusts; set --{missing}"
-            ));
+    let serves_clients = client_urls().chain(&config.listen_metrics_urls).any(|url| url.is_secure());
+    let serves_peers = listen_peer_urls.iter().any(|url| url.is_secure());
+    for (tls, is_served, others, flag) in [
+        (client_tls, serves_clients, "clients", "trusted-ca-file"),
+        (peer_tls, serves_peers, "members", "peer-trusted-ca-file"),
+    ] {
+        if is_served && tls.client_cert_auth && tls.trusted_ca_file.is_none() {
+            bail!(
+                "{others} must present a certificate, but --{flag} is not set, so a certificate of any public CA \
+                 would do. Set --{flag} to the certificate of your CA; to trust every CA of this system, set it to \
+                 their bundle, such as /etc/ssl/certs/ca-certificates.crt"
+            );
         }
     }
     let guards_clients = client_tls.client_cert_auth && listen_client_urls.iter().any(|url| url.is_secure());
@@ -356,6 +358,24 @@ mod tests {
     }
 
     #[test]
+    fn certificates_are_never_checked_against_the_authorities_of_the_system() {
+        let peers =
+            ["--listen-peer-urls=https://127.0.0.1:1", "--initial-advertise-peer-urls=https://127.0.0.1:1"];
+        let metrics = ["--listen-metrics-urls=https://127.0.0.1:1"];
+        for (urls, flags, missing) in [
+            (&CLIENTS[..], &["--cert-file=c", "--key-file=k", "--client-cert-auth"][..], "--trusted-ca-file"),
+            (&CLIENTS, &["--auto-tls", "--client-cert-allowed-cn=a"], "--trusted-ca-file"),
+            (&metrics, &["--cert-file=c", "--key-file=k", "--client-cert-auth"], "--trusted-ca-file"),
+            (&peers, &["--peer-auto-tls", "--peer-client-cert-auth"], "--peer-trusted-ca-file"),
+        ] {
+            let error = error(&[urls, flags].concat());
+            assert!(error.contains(&format!("but {missing} is not set")), "{error}");
+            assert!(read(&[urls, flags, &[&format!("{missing}=a")]].concat()).is_ok());
+            assert!(read(flags).is_ok(), "without TLS, these flags have no effect");
+        }
+    }
+
+    #[test]
     fn open_peer_urls_cause_a_warning_if_clients_need_certificates() {
         let clients = [&CLIENTS[..], &["--cert-file=c", "--key-file=k", "--trusted-ca-file=a"]].concat();
         let peers =
@@ -388,6 +408,7 @@ mod tests {
             "--peer-key-file=k",
             "--peer-client-cert-file=d",
             "--peer-client-key-file=l",
+            "--peer-trusted-ca-file=a",
         ];
         let config = read(
             &[&urls[..], &own, &["--peer-cert-allowed-cn=a,b", "--peer-skip-client-san-verification"]]
@@ -399,9 +420,6 @@ mod tests {
         assert!(
             config.peer_tls.client_cert_auth && !config.checks_peer_addresses && config.uses_tls_with_peers()
         );
-        let warning = "--peer-client-cert-auth without --peer-trusted-ca-file accepts certificates signed \
-             by any CA that this system trusts; set --peer-trusted-ca-file";
-        assert_eq!(config.warnings, [warning]);
         assert!(!read(&[]).unwrap().uses_tls_with_peers());
         for side in ["peer", "client"] {
             let both = [format!("--{side}-cert-allowed-cn=a"), format!("--{side}-cert-allowed-hostname=b")];

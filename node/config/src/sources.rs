@@ -78,14 +78,12 @@ fn read_arguments(arguments: Vec<OsString>, commands: fn() -> Commands) -> Resul
 
 /// As in etcd, a file replaces all other settings. Flags on the command line then cause a warning.
 fn read_file(file: PathBuf, beside: &Given) -> Result<Given> {
-    let FileSettings { values, unknown } = FileSettings::read(&file)?;
-    let unknown = unknown
-        .iter()
-        .map(|name| format!("ignoring the unknown setting {name} in {} (--config-file)", file.display()));
+    let FileSettings { values, ignored } = FileSettings::read(&file)?;
+    let ignored = ignored.iter().map(|part| format!("ignoring {part} in {} (--config-file)", file.display()));
     let idle = beside.values.keys().map(|name| {
         format!("ignoring --{name}: with --config-file={}, all settings come from the file", file.display())
     });
-    Ok(Given { warnings: unknown.chain(idle).collect(), values, file: Some(file), ..Given::default() })
+    Ok(Given { warnings: ignored.chain(idle).collect(), values, file: Some(file), ..Given::default() })
 }
 
 fn read_environment(environment: Vec<(OsString, OsString)>, given: &mut Given) -> Result<()> {

@@ -37,6 +37,10 @@ pub(super) struct StorageFlags {
     /// in base64. Names of users and v2 paths are not encrypted
     #[arg(long)]
     pub encryption_key_file: Option<PathBuf>,
+    /// With --encryption-key-file: import the data of etcd, although the files of etcd stay on the disk without
+    /// encryption until you delete them
+    #[arg(long)]
+    pub keep_plain_etcd_files: bool,
     /// Do not sync the log to disk. Faster, but a power failure loses acknowledged writes
     #[arg(long)]
     pub unsafe_no_fsync: bool,

@@ -18,7 +18,8 @@ pub(super) fn error(arguments: &[&str]) -> String {
 
 /// The configuration without the parts that repeat the spelling of the flags.
 fn meaning(flags: &[&str]) -> Config {
-    Config { warnings: Vec::new(), public_flags: BTreeMap::new(), ..read(flags).unwrap() }
+    let config = read(flags).unwrap();
+    Config { warnings: Vec::new(), public_flags: BTreeMap::new(), public_arguments: Vec::new(), ..config }
 }
 
 #[test]
@@ -32,6 +33,28 @@ fn a_bug_report_shows_only_values_that_cannot_be_secret() {
     ];
     let shown = read(&flags).unwrap().public_flags;
     assert_eq!(Vec::from_iter(shown.values()), ["(hidden)", "/data", "(hidden)", "(hidden)", "7"]);
+}
+
+#[test]
+fn each_flag_for_a_credential_is_declared_secret() {
+    let credentials = flags::all()
+        .filter(|flag| ["token", "user", "password", "secret"].iter().any(|word| flag.name.ends_with(word)));
+    let public = Vec::from_iter(credentials.filter(|flag| flag.is_public()).map(|flag| flag.name));
+    assert!(public.is_empty(), "give these flags `value_name = SECRET`: {public:?}");
+}
+
+#[test]
+fn clients_see_only_public_values_of_the_command_line() {
+    let config = read_with(&["--name", "a", "-initial-cluster-token", "word"], &[("ETCD_DATA_DIR", "/data")]);
+    assert_eq!(config.unwrap().public_arguments, ["--initial-cluster-token=(hidden)", "--name=a"]);
+}
+
+#[test]
+fn a_member_that_others_may_call_by_any_name_mentions_the_rule_for_v2() {
+    let flags =
+        ["--listen-client-urls=http://0.0.0.0:1", "--advertise-client-urls=http://a:1", "--enable-v2"];
+    assert!(read(&flags).unwrap().warnings[0].contains("--host-whitelist"));
+    assert!(read(&[&flags[..], &["--host-whitelist=a,b"]].concat()).unwrap().warnings.is_empty());
 }
 
 #[test]

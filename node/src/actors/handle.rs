@@ -11,7 +11,7 @@ use super::{
     shared::Shared,
     watch::HubHandle,
 };
-use crate::storage::state::Unfinished;
+use crate::storage::state::{HELD_WRITE_BYTES, Unfinished};
 use crate::{clock::Clock, storage::state::FjallReader};
 use quorate_config::identity::added_member_id;
 use quorate_core::{
@@ -109,6 +109,27 @@ impl MemberHandle {
         *timeline = passed;
         answer
     }
+
+    /// Holds a write back while the state store is too far behind for its size. That takes at most half of the
+    /// write's time, and never fails it.
+    async fn wait_for_store(&self, bytes: u64, deadline: Option<Instant>) {
+        let now = Instant::now();
+        let own = self.shared.member.request_timeout;
+        let time = deadline.map_or(own, |theirs| own.min(theirs.saturating_duration_since(now)));
+        let mut held = self.shared.held_write_bytes.subscribe();
+        let _ = timeout_at((now + time / 2).into(), held.wait_for(|held| bytes < *held)).await;
+    }
+
+    fn purge_log(&self) -> Result<oneshot::Receiver<()>, RequestError> {
+        let (done, purged) = oneshot::channel();
+        self.shared
+            .purge
+            .borrow()
+            .as_ref()
+            .ok_or(RequestError::Stopped)?
+            .do_send(super::messages::Purge(done));
+        Ok(purged)
+    }
 }
 
 /// A request that waits for its reply. If the caller drops it, the request is cancelled in the member.
@@ -146,6 +167,10 @@ impl Backend for MemberHandle {
             member.max_request_bytes,
         )?;
         drop(command);
+        let bytes = prepared.growth_bytes;
+        if bytes >= HELD_WRITE_BYTES && bytes >= *self.shared.held_write_bytes.borrow() {
+            Box::pin(self.wait_for_store(bytes, context.deadline)).await;
+        }
         // A proposal that a full log has rejected had no effect, so it waits and is proposed again.
         let mut until = context.deadline;
         let mut pause = FULL_LOG_PAUSE;
@@ -264,6 +289,8 @@ impl Backend for MemberHandle {
     async fn defragment(&self, context: Context) -> Result<(), RequestError> {
         let _alone = self.shared.defragmenting.lock().await;
         self.compacted_physically(self.current().compact_revision(), context).await?;
+        // The log is purged while the state store is cleaned, so that their syncs overlap.
+        let purged = self.current().may_have_dropped_data().then(|| self.purge_log()).transpose()?;
         let (done, result) = oneshot::channel();
         self.shared
             .defragment
@@ -275,7 +302,19 @@ impl Backend for MemberHandle {
             Unfinished::NoSpace => RequestError::NoSpace,
             Unfinished::StorageFailed => RequestError::StorageFailed,
             Unfinished::Diverged => RequestError::Diverged,
-        })
+        })?;
+        let Some(purged) = purged else { return Ok(()) };
+        // An entry stays in the log until it is applied, and only a leader can decide that.
+        let mut leadership = self.shared.leadership.subscribe();
+        let is_stuck = |leader: Option<MemberId>| {
+            let status = self.shared.status();
+            leader.is_none() && status.committed < status.durable
+        };
+        tokio::select! {
+            biased;
+            purged = purged => purged.map_err(|_| RequestError::Stopped),
+            _ = leadership.wait_for(|now| is_stuck(now.leader)) => Err(RequestError::NoLeader),
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 //! executes the effects.
 
 use super::{
-    messages::{LogRead, Stop, Wake},
+    messages::{LogRead, Purge, Stop, Wake},
     queues::{Inbound, LogQueue, StateQueue},
     shared::{Leadership, Shared},
     timer::Timer,
@@ -11,14 +11,14 @@ use crate::{
     clock::Clock,
     fatal,
     net::transport::Transport,
-    storage::wal::{Wal, WalError, WalListener},
+    storage::wal::{Wal, WalError, WalListener, has_files_through},
     telemetry::slow_syncs::SlowSyncs,
 };
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, StreamHandler};
 use quorate_core::{
-    consensus::{Configuration, DiskShortage, Role},
+    consensus::{Configuration, DiskShortage, Envelope, Message, RaftMessage, Role},
     member::{INPUTS_PER_FLUSH, LogEffect, LogHalf, LogInput, MemberEvent, StateInput, WalDone, WalWork},
-    types::{MemberId, SegmentId, WriteNumber},
+    types::{MemberId, SegmentId, Term, WriteNumber},
     wal::segment_file_name,
 };
 use quorate_web::{Event, HexId, Observations};
@@ -34,6 +34,8 @@ use tokio::sync::mpsc;
 /// Number of attempts to read the log again, and the pause between them.
 const READ_RETRIES: usize = 10;
 const READ_PAUSE: Duration = Duration::from_secs(1);
+/// Interval at which a defragmentation looks whether the old files of the WAL are gone.
+const PURGE_PAUSE: Duration = Duration::from_millis(20);
 
 /// The log half with everything that it is connected to.
 pub(crate) struct LogParts {
@@ -55,6 +57,8 @@ pub(crate) struct LogActor {
     effects: Vec<LogEffect>,
     timer: Timer,
     invalid_messages: u64,
+    /// The newest term for which a leader has handed over, as far as this member knows.
+    handover: Option<Term>,
 }
 
 impl LogActor {
@@ -67,11 +71,19 @@ impl LogActor {
     ) -> Addr<Self> {
         Self::start_in_arbiter(&thread.handle(), |ctx| {
             ctx.add_stream(log_batches(own, inbox));
-            Self { parts, effects: Vec::new(), timer: Timer::default(), invalid_messages: 0 }
+            parts.shared.purge.send_replace(Some(ctx.address().recipient()));
+            Self { parts, effects: Vec::new(), timer: Timer::default(), invalid_messages: 0, handover: None }
         })
     }
 
     fn step(&mut self, input: LogInput) {
+        if let LogInput::Peer(Envelope { term, message: Message::Raft(message), .. }) = &input {
+            match message {
+                RaftMessage::TimeoutNow => self.handover = Some(Term(term.0.saturating_add(1))),
+                RaftMessage::RequestVote { transfer: true, .. } => self.handover = Some(*term),
+                _ => {}
+            }
+        }
         self.parts.half.step(Clock.now(), input, &mut self.effects);
     }
 
@@ -213,9 +225,10 @@ impl LogActor {
         if before != now {
             let term = now.term.0;
             let leader = now.leader.map(HexId);
+            let is_handover = self.handover == Some(now.term);
             self.parts.observations.add(match role {
-                Role::Candidate => Event::Campaigned { term },
-                _ => Event::LeaderChanged { term, leader },
+                Role::Candidate => Event::Campaigned { term, is_handover },
+                _ => Event::LeaderChanged { term, leader, is_handover },
             });
             // Operators search for the words of etcd.
             let change = match (before.leader, now.leader) {
@@ -319,6 +332,23 @@ impl Handler<Stop> for LogActor {
     fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
         self.step(LogInput::Stop);
         self.flush(ctx);
+    }
+}
+
+impl Handler<Purge> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, Purge(done): Purge, ctx: &mut Self::Context) {
+        self.step(LogInput::Purge);
+        self.flush(ctx);
+        let Some(segment) = self.parts.half.consensus().purged_segment() else { return };
+        let directory = self.parts.wal.directory().to_owned();
+        tokio::task::spawn_blocking(move || {
+            while !done.is_closed() && has_files_through(&directory, segment) {
+                std::thread::sleep(PURGE_PAUSE);
+            }
+            let _ = done.send(());
+        });
     }
 }
 

@@ -33,6 +33,11 @@ pub(super) struct SnapshotRead(pub ChunkRead);
 #[rtype(result = "()")]
 pub(super) struct Defragment(pub Defragmented);
 
+/// A client waits until the files of the WAL are replaced. If the sender is dropped instead, the member stops.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct Purge(pub tokio::sync::oneshot::Sender<()>);
+
 /// A parked watch hub has work.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]

@@ -59,8 +59,12 @@ pub struct Shared {
     /// The index of the v2 tree in the last published state. Separate from `view`, so that other changes do
     /// not wake its waiters.
     pub v2_index: watch::Sender<u64>,
+    /// The size from which a write waits, because the state store is behind.
+    pub(super) held_write_bytes: watch::Sender<u64>,
     /// `None` until the state half runs.
     pub(super) defragment: watch::Sender<Option<actix::Recipient<super::messages::Defragment>>>,
+    /// `None` until the log half runs.
+    pub(super) purge: watch::Sender<Option<actix::Recipient<super::messages::Purge>>>,
     /// Held during a defragmentation, because the next one would stop it.
     pub(super) defragmenting: tokio::sync::Mutex<()>,
     pub streams: AtomicU64,
@@ -93,7 +97,9 @@ impl Shared {
             configuration: watch::Sender::default(),
             removed: watch::Sender::new(false),
             compaction_finished: watch::Sender::new(Revision(0)),
+            held_write_bytes: watch::Sender::new(u64::MAX),
             defragment: watch::Sender::new(None),
+            purge: watch::Sender::new(None),
             defragmenting: tokio::sync::Mutex::default(),
             streams: AtomicU64::new(0),
             pending_replies: PendingReplies::default(),

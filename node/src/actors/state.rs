@@ -78,9 +78,11 @@ impl StateActor {
         self.timer.arm(ctx, self.parts.half.deadline());
     }
 
-    /// Reports how far the comparison of states and the compaction have come.
+    /// Reports how far the comparison of states, the compaction and the state store have come.
     fn report_progress(&mut self) {
-        let StateParts { half, observations, compactions, shared, .. } = &mut self.parts;
+        let StateParts { half, observations, compactions, shared, persister, .. } = &mut self.parts;
+        let held = persister.held_write_bytes();
+        shared.held_write_bytes.send_if_modified(|before| std::mem::replace(before, held) != held);
         observations.set_agreed(half.agreed());
         let finished = half.compaction_finished();
         compactions.on_progress(half.view().compact_revision(), finished);
@@ -158,8 +160,9 @@ impl Handler<Defragment> for StateActor {
     type Result = ();
 
     fn handle(&mut self, Defragment(done): Defragment, _: &mut Self::Context) {
-        match self.parts.half.thorough_cleaning() {
-            Some(cleaning) => self.parts.persister.defragment(cleaning, done),
+        let StateParts { half, persister, .. } = &self.parts;
+        match half.thorough_cleaning() {
+            Some(cleaning) => persister.defragment(cleaning, half.view().compact_revision(), done),
             None => drop(done.send(Err(crate::storage::state::Unfinished::Diverged))),
         }
     }

@@ -1,11 +1,14 @@
 //! Opens the connections of a client to one member, for each form of endpoint that etcdctl accepts.
 
 use super::Settings;
-use crate::{full_text, net::tls::Connector};
+use crate::{
+    full_text,
+    net::{resolver::tcp_connector, tls::Connector},
+};
 use anyhow::{Context as _, Result, anyhow, bail};
 use hyper::Uri;
 use hyper_util::client::{
-    legacy::connect::{HttpConnector, proxy::Tunnel},
+    legacy::connect::proxy::Tunnel,
     proxy::matcher::{Intercept, Matcher},
 };
 use quorate_config::tls::{KeyPair, TlsSettings};
@@ -113,9 +116,7 @@ impl Target {
         if let Some(path) = &self.socket {
             return Ok(Box::new(UnixStream::connect(path).await?));
         }
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
+        let tcp = tcp_connector();
         let Some(proxy) = self.proxy(&variable("HTTPS_PROXY"), &variable("NO_PROXY")) else {
             return Ok(Box::new(
                 tcp.oneshot(self.origin.clone()).await.map_err(io::Error::other)?.into_inner(),

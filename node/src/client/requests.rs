@@ -20,14 +20,7 @@ pub fn only(key: &str) -> RangeRequest {
 
 /// The first key after all keys with this prefix.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            return end;
-        }
-    }
-    vec![0]
+    quorate_client::Keys::prefix(prefix).bounds("").1.into()
 }
 
 /// `lease`: 0 for none.

@@ -40,6 +40,7 @@ use anyhow::{Context as _, Result, bail};
 use nix::fcntl::FlockArg;
 use quorate_config::Config;
 use quorate_core::types::{LogId, StateNumber};
+use std::path::PathBuf;
 
 /// Imports the data of etcd, if the directory has such data.
 ///
@@ -69,6 +70,15 @@ pub(crate) fn take_over(config: &Config) -> Result<()> {
     places.switch()
 }
 
+/// The files of etcd may be the only way back, so the operator decides when they are deleted.
+pub(crate) fn plain_leftovers(config: &Config) -> Option<String> {
+    (config.encryption_key_file.is_some() && !config.keeps_plain_etcd_files).then(|| {
+        "the files of etcd would stay readable beside the encrypted data (--encryption-key-file): add \
+         --keep-plain-etcd-files, and delete them once the cluster runs well"
+            .into()
+    })
+}
+
 fn import(config: &Config, places: &Places) -> Result<()> {
     let converted = convert(places, Flags::of(config))?;
     let identity = converted.log.identity.clone();
@@ -76,7 +86,16 @@ fn import(config: &Config, places: &Places) -> Result<()> {
         neighbours::check(config, own, &converted.members).context("nothing was changed")?;
     }
     let directory = places.unfinished().create(config.encryption_key_file.as_deref())?;
-    let taken = take_shadow(config, places, &converted, &directory);
+    let taken = if directory.data_key().is_some() {
+        shadows(config).try_for_each(|path| {
+            Shadow::discard(&path, places, Flags::of(config)).with_context(|| {
+                format!("cannot delete the readable keys of the shadow; delete {}", path.display())
+            })
+        })?;
+        None
+    } else {
+        take_shadow(config, places, &converted, &directory)
+    };
     let Converted { database, state, destination, log, members, notes, .. } = converted;
     let applied = taken.unwrap_or(destination.applied);
     let replayed = log.entries.iter().filter(|entry| entry.id > applied).count();
@@ -107,6 +126,10 @@ fn import(config: &Config, places: &Places) -> Result<()> {
     Ok(())
 }
 
+fn shadows(config: &Config) -> impl Iterator<Item = PathBuf> {
+    Shadow::directories_for(&config.data_dir).into_iter().filter(|path| Shadow::is_in(path))
+}
+
 /// Moves the state of a shadow into `directory`, if there is one without a doubt. Returns its last entry.
 fn take_shadow(
     config: &Config,
@@ -115,11 +138,8 @@ fn take_shadow(
     directory: &DataDir,
 ) -> Option<LogId> {
     let target = directory.states().path(IMPORTED_STATE);
-    Shadow::directories_for(&config.data_dir).iter().filter(|path| Shadow::is_in(path)).find_map(|path| {
-        let taken = match directory.data_key() {
-            Some(_) => Err(anyhow::anyhow!("it is not encrypted")),
-            None => Shadow::hand_over(path, (places, Flags::of(config)), converted, &target),
-        };
+    shadows(config).find_map(|path| {
+        let taken = Shadow::hand_over(&path, (places, Flags::of(config)), converted, &target);
         let shadow_dir = path.display();
         match &taken {
             Ok(_) => tracing::info!(target: "quorate", %shadow_dir, "took over the state of the shadow"),

@@ -10,6 +10,7 @@ mod joined_frames;
 mod limiter;
 pub(crate) mod ping_limit;
 pub(crate) mod readiness;
+mod relay;
 
 use self::{
     client_io::{ClientIo, Rewound, Stream},
@@ -17,11 +18,12 @@ use self::{
     limiter::{Activity, ConnectionLimiter, IDLE_LONGEST},
     ping_limit::PingLimit,
     readiness::Readiness,
+    relay::Relay,
 };
 use crate::{
     actors::{HubActor, Inbound, MemberHandle, Shared},
     net::{
-        tls::{Acceptor, REVOKED, common_name},
+        tls::{Acceptor, HTTP1_FIRST, HTTP2_FIRST, REVOKED, common_name},
         transport::PEER_REQUEST,
     },
     telemetry::{threads, throttle::Throttle},
@@ -32,8 +34,8 @@ use actix_server::{Server, ServerBuilder};
 use actix_service::{IntoServiceFactory, Service, ServiceFactory, fn_factory, fn_service, map_config};
 use actix_web::{App, dev::AppConfig, web::ServiceConfig};
 use bytes::{Bytes, BytesMut};
-use futures::TryFutureExt as _;
-use quorate_config::Keepalive;
+use futures::{StreamExt as _, TryFutureExt as _};
+use quorate_config::{Keepalive, dns};
 use quorate_core::{command::limit::Limit, watch::HubLimits};
 use quorate_web::{
     Connection, Origin, ServerContext, configure_http, configure_probes, grpc_routes, handle_http,
@@ -43,7 +45,7 @@ use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use std::{
     cell::OnceCell,
     fs, io,
-    net::{SocketAddr, ToSocketAddrs as _},
+    net::SocketAddr,
     pin::pin,
     rc::Rc,
     sync::Arc,
@@ -51,7 +53,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, DuplexStream},
     net::{TcpStream, UnixStream},
     sync::mpsc,
     time::timeout,
@@ -225,8 +227,7 @@ pub(crate) fn bind(url: &Url, flag: &str, reuse_port: bool) -> Result<Bound, Lis
 
 /// Binds like the standard library, which lacks these options.
 fn bind_tcp(host: &str, port: u16, reuse_port: bool) -> io::Result<std::net::TcpListener> {
-    let address = (host, port).to_socket_addrs()?.next();
-    let address = address.ok_or_else(|| io::Error::other("the host name has no address"))?;
+    let address = dns::wait_for_addresses(host, port)?[0];
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(reuse_port)?;
@@ -327,7 +328,13 @@ impl ListenerOptions {
             (FirstBytes::Handshake, None) => Err(Rejected::Tls),
             // Boxed: otherwise every connection's future would reserve memory for the large state of a
             // handshake.
-            (FirstBytes::Handshake, Some(tls)) => Box::pin(handshake(tls, Rewound::new(seen, io))).await,
+            (FirstBytes::Handshake, Some(tls)) => {
+                // A client that offers both protocols may need gRPC. But until the member is ready, only the
+                // first bytes of HTTP/1.1 can show that a request is for the console.
+                let prefers_http2 =
+                    self.only.map_or(self.readiness.is_ready(), |only| only == HttpVersion::Http2);
+                Box::pin(handshake(tls, prefers_http2, Rewound::new(seen, io))).await
+            }
         }
     }
 }
@@ -385,12 +392,13 @@ pub(crate) fn serve(
         }
         builder = match socket {
             Bound::Tcp(listener) => builder.listen("clients", listener, move || {
-                let accept =
-                    |tcp: TcpStream| (tcp.peer_addr().ok().map(super::canonical), Accepted::Left(tcp));
+                let accept = |tcp: TcpStream| {
+                    (tcp.peer_addr().ok().map(super::canonical), Accepted::Left(Either::Left(tcp)))
+                };
                 Worker::<Accepted>::factory::<TcpStream>(context.clone(), options.clone(), accept)
             })?,
             Bound::Unix(listener) => builder.listen_uds("clients", listener, move || {
-                let accept = |unix: UnixStream| (None, Accepted::Right(unix));
+                let accept = |unix: UnixStream| (None, Accepted::Left(Either::Right(unix)));
                 Worker::<Accepted>::factory::<UnixStream>(context.clone(), options.clone(), accept)
             })?,
         };
@@ -398,8 +406,26 @@ pub(crate) fn serve(
     Ok(builder.run())
 }
 
-/// One type for both kinds of sockets, so that the servers for HTTP/1.1, HTTP/2 and TLS are compiled only once.
-type Accepted = Either<TcpStream, UnixStream>;
+/// One type for all kinds of connections, so that the servers for HTTP/1.1, HTTP/2 and TLS are compiled only once.
+type Accepted = Either<Either<TcpStream, UnixStream>, DuplexStream>;
+
+/// A connection that may also be the pipe of a [`Relay`].
+trait Io: AsyncRead + AsyncWrite + Unpin + Send + 'static {
+    fn of_pipe(pipe: DuplexStream) -> Self;
+}
+
+impl Io for Accepted {
+    fn of_pipe(pipe: DuplexStream) -> Self {
+        Self::Right(pipe)
+    }
+}
+
+#[cfg(test)]
+impl Io for DuplexStream {
+    fn of_pipe(pipe: DuplexStream) -> Self {
+        pipe
+    }
+}
 
 /// Serves an HTTP/1.1 connection.
 type Http1<T> = Rc<dyn Fn(ClientIo<T>) -> futures::future::LocalBoxFuture<'static, ()>>;
@@ -414,7 +440,7 @@ struct Worker<T> {
     options: ListenerOptions,
 }
 
-impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
+impl<T: Io> Worker<T> {
     /// Lets actix-server start a worker, and pass connections to it.
     fn factory<S: 'static>(
         context: WorkerContext,
@@ -557,11 +583,38 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
         if speaks == HttpVersion::Http1 {
             return (self.http1)(ClientIo::http1(io, seen, connection, activity)).await;
         }
-        // As in etcd, pings are not limited on a TLS port that serves both HTTP/1.1 and gRPC.
-        let are_pings_counted =
-            matches!(io, Stream::Left(_)) || self.options.only == Some(HttpVersion::Http2);
-        let pings = are_pings_counted.then(|| PingLimit::new(self.ping_interval));
-        self.grpc.serve(ClientIo::http2(io, &seen, pings, connection, activity)).await;
+        // As in etcd, HTTP/2 serves other requests only with TLS, and its pings are then not limited.
+        let is_only_grpc = matches!(io, Stream::Left(_)) || self.options.only == Some(HttpVersion::Http2);
+        let pings = is_only_grpc.then(|| PingLimit::new(self.ping_interval));
+        let io = ClientIo::http2(io, &seen, pings, connection.clone(), activity);
+        if is_only_grpc {
+            return self.grpc.serve(io, None).await;
+        }
+        let (relay, pipes) = Relay::new();
+        let relaying = pipes.for_each_concurrent(None, |pipe| Box::pin(self.serve_pipe(pipe, &connection)));
+        tokio::join!(self.grpc.serve(io, Some(relay)), relaying);
+    }
+
+    /// Serves one request of an HTTP/2 connection. It counts as a connection, because it needs as much memory.
+    async fn serve_pipe(&self, pipe: DuplexStream, outer: &Connection) {
+        let counted = self.options.limiter.count();
+        let connection = self.server_context.connect(outer.origin().clone());
+        let _ = counted.activity.connection.set(connection.clone());
+        let io = Stream::Left(T::of_pipe(pipe));
+        let serving = (self.http1)(ClientIo::http1(
+            io,
+            Bytes::new(),
+            connection.clone(),
+            Arc::clone(&counted.activity),
+        ));
+        tokio::select! {
+            () = serving => {}
+            () = counted.must_close() => connection.close_for(Limit::Connections, IDLE_LONGEST),
+        }
+        // If the client does not read, only the end of its connection frees the response.
+        if let Some(why) = connection.close_reason() {
+            outer.close(why);
+        }
     }
 
     fn reject(&self, address: Option<SocketAddr>, why: &Rejected) {
@@ -618,9 +671,11 @@ enum FirstBytes {
 
 async fn handshake<T: AsyncRead + AsyncWrite + Unpin>(
     tls: &Acceptor,
+    prefers_http2: bool,
     io: Rewound<T>,
 ) -> Result<(HttpVersion, Bytes, Stream<T>), Rejected> {
-    let mut io = Box::new(tls.accept(io).await.map_err(Rejected::Io)?);
+    let protocols = if prefers_http2 { HTTP2_FIRST } else { HTTP1_FIRST };
+    let mut io = Box::new(tls.accept_for(protocols, io).await.map_err(Rejected::Io)?);
     match sniff(&mut io).await? {
         (FirstBytes::Request(speaks), seen) => Ok((speaks, seen, Stream::Right(io))),
         (FirstBytes::Handshake, _) => Err(Rejected::UnknownProtocol),

@@ -9,21 +9,28 @@ mod authorities;
 mod error;
 pub(crate) mod expiry;
 pub mod files;
+pub(crate) mod names;
 mod reload;
 mod revocations;
+mod rules;
 pub(crate) mod self_signed;
 mod settings;
+mod supported;
 #[cfg(test)]
 mod tests;
-pub(crate) mod trust;
+mod trust;
 
 use crate::net::slots::Slots;
 pub(crate) use address::KnownAddresses;
+pub use address::require_host;
 pub use error::{CertificateRejection, TlsError};
-use quorate_config::tls::TlsSettings;
+pub use names::common_name;
+use quorate_config::tls::{Allowed, TlsSettings};
 use reload::Reloaded;
 pub(crate) use revocations::{REVOKED, Revocations};
-pub use settings::{check_authorities, check_client, check_files, cryptography, server_verifier};
+pub use settings::{
+    IdleAuthority, check_client, check_files, client_trusting, cryptography, idle_authorities,
+};
 use std::{cell::RefCell, io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -38,12 +45,15 @@ use tokio_rustls::{
     server,
 };
 use trust::REJECTED_CERTIFICATE;
-pub use trust::common_name;
 
 /// Time for a whole TLS handshake, as in etcd.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Concurrent handshakes on one kind of endpoint. Above this, a new handshake cancels the oldest.
 pub(crate) const HANDSHAKES_MAX: usize = 4_096;
+
+type Protocols = [&'static str; 2];
+pub(crate) const HTTP1_FIRST: Protocols = ["http/1.1", "h2"];
+pub(crate) const HTTP2_FIRST: Protocols = ["h2", "http/1.1"];
 
 /// Accepts TLS connections. Clones share their state.
 #[derive(Clone, Debug)]
@@ -81,12 +91,27 @@ impl Acceptor {
         self.0.config.settings.names_users
     }
 
+    /// The names that the flags allow.
+    #[must_use]
+    pub fn allowed(&self) -> &Allowed {
+        &self.0.config.settings.allowed
+    }
+
     /// Performs the handshake with a client on the calling thread.
     ///
     /// # Errors
     /// A failed handshake, or a certificate that the flags do not allow.
     pub async fn accept<T: AsyncRead + AsyncWrite + Unpin>(&self, io: T) -> io::Result<server::TlsStream<T>> {
-        let stream = self.handshake(io).await?;
+        self.accept_for(HTTP1_FIRST, io).await
+    }
+
+    /// As [`Self::accept`], with these application protocols (ALPN) in the order of preference.
+    pub(crate) async fn accept_for<T: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        protocols: Protocols,
+        io: T,
+    ) -> io::Result<server::TlsStream<T>> {
+        let stream = self.handshake_for(protocols, io).await?;
         self.check_allowed(stream.get_ref().1.peer_certificates()).map_err(io::Error::other)?;
         Ok(stream)
     }
@@ -96,7 +121,7 @@ impl Acceptor {
     /// # Errors
     /// The reason for the rejection.
     pub fn check_allowed(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<(), CertificateRejection> {
-        trust::check_allowed(&self.0.config.settings.allowed, chain)
+        trust::check_allowed(self.allowed(), chain)
     }
 
     /// As [`Acceptor::accept`], without the check of the flags. The caller must call
@@ -108,8 +133,19 @@ impl Acceptor {
         &self,
         io: T,
     ) -> io::Result<server::TlsStream<T>> {
+        self.handshake_for(HTTP1_FIRST, io).await
+    }
+
+    async fn handshake_for<T: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        protocols: Protocols,
+        io: T,
+    ) -> io::Result<server::TlsStream<T>> {
+        let mut config = Arc::unwrap_or_clone(self.0.config.current());
+        config.alpn_protocols = protocols.map(Vec::from).into();
+        let acceptor = TlsAcceptor::from(Arc::new(config));
         let handshake = async {
-            let accepted = TlsAcceptor::from(self.0.config.current()).accept(io).await;
+            let accepted = acceptor.accept(io).await;
             accepted.map_err(|error| explain(error, REJECTED_CERTIFICATE.with(RefCell::take)))
         };
         let handshake = within_timeout(REJECTED_CERTIFICATE.scope(RefCell::default(), handshake));
@@ -151,9 +187,14 @@ impl Connector {
         let protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         let name = self.0.settings.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-        let stream =
-            within_timeout(TlsConnector::from(self.0.current()).with_alpn(protocols).connect(name, io))
-                .await?;
+        let handshake = TlsConnector::from(self.0.current()).with_alpn(protocols).connect(name, io);
+        let stream = within_timeout(handshake).await.map_err(|error| match cause(&error) {
+            // The library would call the reasons of the verifier unexpected.
+            Some(Error::General(why)) => {
+                io::Error::new(error.kind(), format!("invalid peer certificate: {why}"))
+            }
+            _ => error,
+        })?;
         trust::check_allowed(&self.0.settings.allowed, stream.get_ref().1.peer_certificates())
             .map_err(io::Error::other)?;
         Ok(stream)
@@ -167,9 +208,13 @@ async fn within_timeout<T>(handshake: impl Future<Output = io::Result<T>>) -> io
         .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, late()))?
 }
 
+fn cause(error: &io::Error) -> Option<&Error> {
+    error.get_ref()?.downcast_ref()
+}
+
 /// Explains errors for which the text of rustls is too short, and adds the certificate that was rejected.
 fn explain(error: io::Error, rejected: Option<String>) -> io::Error {
-    let why = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+    let why = match cause(&error) {
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             "received a request without TLS, but this endpoint requires TLS: use https://"
         }
@@ -182,26 +227,15 @@ fn explain(error: io::Error, rejected: Option<String>) -> io::Error {
         )) => {
             "the TLS versions that were offered are not enabled (--tls-min-version, --tls-max-version)"
         }
-        // BadSignature: the issuer has the name of a trusted authority, but another key.
-        Some(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
+        Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
             "certificate signed by unknown authority"
         }
         Some(Error::InvalidCertificate(CertificateError::Revoked)) => {
-            "certificate has been revoked"
-        }
-        Some(Error::InvalidCertificate(CertificateError::Expired)) => {
-            "certificate has expired or is not yet valid"
-        }
-        Some(Error::InvalidCertificate(CertificateError::InvalidPurpose)) => {
-            "certificate is not valid for clients: its extended key usage lacks clientAuth"
+            "certificate has been revoked: a revocation list has its serial number"
         }
         Some(Error::NoCertificatesPresented) => {
             "no client certificate was presented, or its key type is not supported"
         }
-        Some(Error::InvalidCertificate(
-            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
-            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
-        )) => "certificate is signed with SHA-1 or with an unsupported key",
         Some(Error::General(why)) => why,
         _ => &error.to_string(),
     };

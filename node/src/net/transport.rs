@@ -30,13 +30,13 @@ pub(crate) use clocks::MemberClocks;
 pub(crate) use dial::{ask, request_join, request_members};
 use frame::{FrameReader, RECEIVE_BYTES};
 use hello::{HelloReply, PROTOCOL, PeerIdentity};
-pub(crate) use limits::ANSWER_TIMEOUT;
 use limits::{HELLO_BYTES, SILENCES_MAX};
 pub use peer_tls::PeerTls;
 use peers::Peers;
 use quorate_core::{
     cluster::admission::{Addresses, Admission, AdmissionError, Dismissal, OwnLog, Roster},
     cluster::auto_join::{Application, JoinReply},
+    cluster::start::Presence,
     consensus::{Configuration, Envelope},
     storage::codec,
     types::{ClusterId, Incarnation, MemberId},
@@ -115,6 +115,8 @@ pub(crate) struct PeerSettings {
     pub roster: CurrentRoster,
     pub has_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     pub newest_roster: NewestRoster,
+    /// The report to a starting process with this checksum of its token.
+    pub describe: Arc<dyn Fn(u32) -> Presence + Send + Sync>,
     pub answer: Answer,
     pub sponsor: AnswerApplication,
     pub observations: Observations,

@@ -1,34 +1,26 @@
 //! The start of a member with `--auto-join`. [`quorate_core::cluster::auto_join`] makes the decisions.
 
-use super::{
-    outdated,
-    recover::{BeyondRepair, Flags, RecoveredMember, recover},
-    sponsor::plan,
-};
+use super::{inquiry::in_lobby, sponsor::plan, ways::Process};
 use crate::{
     actors::MemberHandle,
     clock::Clock,
     net::{
-        listen::{Bound, Endpoint},
-        transport::{PeerTls, hello::JoinRequest, lobby, request_join},
+        listen::Bound,
+        transport::{PeerTls, hello::JoinRequest, request_join},
     },
     random,
-    storage::{aside, data_dir::DataDir, durable, owner, state::StateStore, wal},
+    storage::{data_dir::DataDir, owner},
 };
-use actix_rt::SystemRunner;
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use quorate_config::{ClusterState, Config, identity::Founding};
+use quorate_config::{Config, identity::Founding};
 use quorate_core::{
     cluster::{
-        auto_join::{
-            Applicant, Application, Decision, JoinReply, REPLACEMENTS_MAX, REPLACEMENTS_PERIOD, graduation,
-            id_to_keep, seat,
-        },
+        auto_join::{Applicant, Application, Decision, JoinReply, graduation, id_to_keep, seat},
         joining::{ASK_AGAIN_AFTER, Place},
+        start::{Data, MemberData},
     },
     types::{LineageId, MemberId, entry::MembershipChange},
-    wal::Identity,
 };
 use quorate_web::{
     ServerContext,
@@ -36,119 +28,79 @@ use quorate_web::{
 };
 use std::{
     cell::RefCell,
-    env, fs,
+    env,
     os::unix::process::CommandExt as _,
     process::Command,
     time::{Duration, Instant},
 };
-use tokio::{net::TcpListener, time::sleep};
+use tokio::time::sleep;
 
 /// Carries the id of a removed member across [`start_again`]. Its log may lack the removal.
 const REMOVED_VARIABLE: &str = "_QUORATE_REMOVED";
 /// A process that keeps waiting logs the reason again after this time.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Ends a recovery that has found no entries. It has the identity in the log, if there is a log.
-#[derive(Debug, thiserror::Error)]
-#[error("the data directory has no data")]
-struct NoEntries(Option<Identity>);
-
-/// Recovers the member from its data, or else waits until a cluster has accepted it. `None`: all members are
-/// empty, and this one must found the cluster.
-pub(super) fn recover_or_join(
-    config: &Config,
+/// Waits until a cluster has accepted this process. `None`: all members are empty, and have agreed to a new cluster.
+/// `lineage`: that of `data`.
+pub(super) fn run(
+    process: &Process<'_>,
     directory: &DataDir,
-    endpoints: &[Endpoint],
-    tls: &PeerTls,
-    system: &SystemRunner,
-) -> Result<Option<RecoveredMember>> {
-    let recover_at = |place: Option<Place>| {
-        let join =
-            |known: Option<Identity>| place.clone().ok_or_else(|| anyhow::Error::new(NoEntries(known)));
-        let flags = Flags { founding: config.founding(), discover: None, join: Some(&join) };
-        recover(directory, &flags, config.memory)
+    data: &Data,
+    lineage: Option<LineageId>,
+    may_found: bool,
+) -> Result<Option<Place>> {
+    let Process { config, endpoints, tls, system, .. } = process;
+    let cause = match data {
+        Data::Broken(broken) => &broken.text,
+        Data::Member(MemberData { outdated: Some(reason), .. }) => reason,
+        Data::Removed => "this member was removed from the cluster",
+        _ => "the data directory has no data",
     };
-    let mut lineage = None;
-    let cause = match recover_at(None) {
-        Ok(recovered) => {
-            lineage = recovered.announced.lineage;
-            match outdated::reason(directory, &recovered.identity)? {
-                Some(reason) => anyhow!(reason),
-                None if is_removed(&recovered) => {
-                    anyhow!("member {} was removed from the cluster", recovered.identity.member)
-                }
-                None => return Ok(Some(recovered)),
-            }
-        }
-        Err(error) if error.is::<NoEntries>() || error.is::<BeyondRepair>() => error,
-        Err(error) => return Err(error),
-    };
-    ensure!(
-        !cause.is::<BeyondRepair>() || aside::count_within(directory, REPLACEMENTS_PERIOD) < REPLACEMENTS_MAX,
-        "{cause}. This member has replaced itself {REPLACEMENTS_MAX} times within {REPLACEMENTS_PERIOD:?}, \
-         which is the limit of --auto-join: replace the disk, or delete {}/member/aside-*",
-        directory.root().display()
-    );
     let founding =
         config.founding().with_context(|| format!("{cause}, and this member cannot join (--auto-join)"))?;
+    ensure!(
+        endpoints.iter().any(|endpoint| matches!(endpoint.bound, Bound::Tcp(_))),
+        "--auto-join needs a TCP address in --listen-peer-urls"
+    );
     tracing::warn!(
-        target: "quorate", reason = %cause,
+        target: "quorate", reason = cause,
         "this member has no usable data, and asks the other members to accept it (--auto-join)"
     );
-    let (has_data, known) = match cause.downcast_ref::<NoEntries>() {
-        Some(NoEntries(known)) => (false, known.clone()),
-        None => (true, None),
-    };
-    // No other member can repair a single one, so its backup must.
-    let restores_alone = config.backup.restore_from.is_some()
-        && founding.members.len() == 1
-        && (!has_data || cause.is::<BeyondRepair>());
-    let may_found = (restores_alone || !has_data && aside::count_within(directory, Duration::MAX) == 0)
-        && known.is_none()
-        && config.initial_cluster_state == ClusterState::New;
+    let has_data = !matches!(data, Data::Empty | Data::Joining(_));
     let root = directory.root();
     let mut kept = id_to_keep(owner::applicant(root)?, owner::read(root)?.filter(|_| has_data));
     loop {
         let member = kept.take().unwrap_or_else(|| MemberId(u64::from_le_bytes(random())));
         owner::record_applicant(root, member)?;
-        let application = application(config, &founding, member, lineage);
-        match system.block_on(Box::pin(apply(config, &founding, application, may_found, endpoints, tls)))? {
-            Decision::Found => {
-                if has_data {
-                    aside::move_all(directory)?;
-                }
-                return clear(directory).map(|()| None);
-            }
+        let request =
+            JoinRequest::Apply(application(config, &founding, member, lineage.filter(|_| has_data)));
+        let (plan, now) = (may_found.then(|| plan(config, &founding)), Clock.now().monotonic);
+        let applicant = RefCell::new(Applicant::new(
+            member,
+            urls_of(&founding, false),
+            plan,
+            config.election_timeout,
+            now,
+        ));
+        let asked = in_lobby(process, &applicant, ask_in_rounds(&applicant, &request, tls));
+        match system.block_on(Box::pin(asked))? {
+            Decision::Found => return Ok(None),
             Decision::Join(place) => {
                 tracing::info!(target: "quorate", member_id = %member, "joining the cluster as a learner");
-                if has_data || known.as_ref().is_some_and(|known| *known != place.identity) {
-                    aside::move_all(directory)?;
-                }
-                return recover_at(Some(place)).map(Some);
+                return Ok(Some(place));
             }
             Decision::ChangeId | Decision::Wait(_) => {}
         }
     }
 }
 
-/// Removes the empty store and the unfinished log that the recovery has found, so that a restore does not take
-/// them for data.
-fn clear(directory: &DataDir) -> Result<()> {
-    wal::list(directory.wal())?.move_aside(directory.wal())?;
-    let state = directory.states().path(directory.states().oldest()?);
-    StateStore::delete(&state)?;
-    let created = fs::create_dir(&state).and_then(|()| durable::sync_name(&state));
-    created.with_context(|| format!("cannot create {}", state.display()))
-}
-
-fn is_removed(recovered: &RecoveredMember) -> bool {
-    let member = recovered.identity.member;
-    recovered.machine.view().removed().contains(&member)
-        || env::var(REMOVED_VARIABLE).is_ok_and(|removed| removed == member.to_string())
+/// Whether this process has run as that member before [`start_again`].
+pub(super) fn has_left_as(member: MemberId) -> bool {
+    env::var(REMOVED_VARIABLE).is_ok_and(|removed| removed == member.to_string())
 }
 
 /// The peer URLs of this member, or those of each other member.
-fn urls_of(founding: &Founding, is_own: bool) -> Vec<Vec<String>> {
+pub(super) fn urls_of(founding: &Founding, is_own: bool) -> Vec<Vec<String>> {
     let members = founding.members.iter().filter(|(id, _)| (*id == founding.member) == is_own);
     members.map(|(_, urls)| urls.clone()).collect()
 }
@@ -168,34 +120,6 @@ fn application(
         planned: founding.cluster,
         listed: others.flat_map(|(name, urls)| urls.iter().map(|url| seat(name, url.as_str()))).collect(),
         lineage,
-    }
-}
-
-/// Serves the peer port and asks the other members, until there is a decision.
-async fn apply(
-    config: &Config,
-    founding: &Founding,
-    application: Application,
-    may_found: bool,
-    endpoints: &[Endpoint],
-    tls: &PeerTls,
-) -> Result<Decision> {
-    let member = application.member;
-    let request = JoinRequest::Apply(application);
-    let plan = may_found.then(|| plan(config, founding));
-    let now = Clock.now().monotonic;
-    let applicant =
-        RefCell::new(Applicant::new(member, urls_of(founding, false), plan, config.election_timeout, now));
-    let mut lobbies = FuturesUnordered::new();
-    for endpoint in endpoints {
-        let Bound::Tcp(listener) = &endpoint.bound else { continue };
-        let copy = listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener.try_clone()?));
-        let copy = copy.context("cannot serve members on --listen-peer-urls")?;
-        lobbies.push(lobby::serve(copy, endpoint.is_secure, tls, &applicant));
-    }
-    tokio::select! {
-        decision = ask_in_rounds(&applicant, &request, tls) => Ok(decision),
-        _ = lobbies.next() => bail!("--auto-join needs a TCP address in --listen-peer-urls"),
     }
 }
 
@@ -232,9 +156,6 @@ pub(super) async fn graduate(config: &Config, backend: &MemberHandle, server: &S
     let listed = config.initial_cluster.as_ref().map_or(0, |members| members.len());
     let mut logged_at = Instant::now();
     let is_learner = || backend.current().configuration().learners.contains(&own);
-    if !is_learner() {
-        return;
-    }
     while is_learner() {
         if let Some(change) = graduation(own, &backend.current().members(), listed) {
             // The list of members shows the outcome, even after a timeout.

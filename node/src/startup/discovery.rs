@@ -32,7 +32,6 @@ pub async fn first_members(config: &Config) -> Result<FirstMembers> {
         }
         Some(Discovery::Domain { domain, cluster }) => {
             let found = srv::look_up(&srv::MEMBERS, domain, cluster).await;
-            let found = found.map_err(|error| anyhow!("{error} (--discovery-srv)"))?;
             let text = name_members(&found, domain, name, own)?;
             (text, config.initial_cluster_token.clone(), format!("the SRV records of {domain}"))
         }

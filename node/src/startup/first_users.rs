@@ -44,6 +44,9 @@ pub(super) async fn create(backend: &MemberHandle, file: &Path, bcrypt_cost: u32
             (Ok(_), AuthChange::AddUser { name, .. } | AuthChange::ChangePassword { name, .. }) => {
                 wanted.has_new_password.insert(name);
             }
+            (Ok(_), AuthChange::RevokeRole { user, role }) => {
+                tracing::warn!(target: "quorate", user, role, "revoked a role that --users-file does not grant");
+            }
             (Ok(_), _) => {}
             (Err(error), _) => {
                 tracing::info!(target: "quorate", ?error, "cannot create the users of --users-file yet; trying again");
@@ -57,7 +60,8 @@ pub(super) async fn create(backend: &MemberHandle, file: &Path, bcrypt_cost: u32
     if !others.is_empty() {
         tracing::warn!(
             target: "quorate", users = others,
-            "these users are not in --users-file, and anybody may have created them; check `quorate user list`"
+            "these users are not in --users-file, and have no roles now; anybody may have created them. Remove them \
+             with `quorate user delete`, or grant their roles again"
         );
     }
     tracing::info!(target: "quorate", "authentication is enabled, with the users of --users-file");
@@ -116,8 +120,14 @@ impl Wanted {
             let role = roles.iter().find(|role| !found.roles.contains(*role))?.clone();
             Some(AuthChange::GrantRole { user: name, role })
         };
+        // The user stays, because its password may be known nowhere else.
+        let for_unlisted = || {
+            let mut unlisted = auth.users().filter(|(name, _)| !self.users.contains_key(*name));
+            let (user, role) = unlisted.find_map(|(name, user)| Some((name, user.roles.first()?)))?;
+            Some(AuthChange::RevokeRole { user: user.into(), role: role.clone() })
+        };
         let enable = || AuthChange::Enable { token_key: random::<TOKEN_KEY_BYTES>().to_vec().into() };
         let next = || self.roles.iter().find_map(for_role).or_else(|| self.users.iter().find_map(for_user));
-        (!auth.is_enabled()).then(|| next().unwrap_or_else(enable))
+        (!auth.is_enabled()).then(|| next().or_else(for_unlisted).unwrap_or_else(enable))
     }
 }

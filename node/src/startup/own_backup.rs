@@ -2,6 +2,10 @@
 //! the backup reaches the member. The child connects through a private Unix socket, on which it is the user root.
 
 pub(super) mod master_key;
+mod report;
+mod volume;
+
+pub use report::Report;
 
 use crate::{
     actors::{MemberHandle, Shared},
@@ -10,12 +14,13 @@ use crate::{
     storage::error::failed,
 };
 use anyhow::{Context as _, Result, bail};
+use nix::{fcntl::OFlag, sys::stat::Mode};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},
     metrics::{MetricType, gauge::ConstGauge},
 };
-use quorate_config::{Config, bucket_limits::MARGIN_BYTES};
+use quorate_config::{Config, bucket_limits::MARGIN_BYTES, memory::is_group_nearly_full};
 use quorate_core::{
     cluster::lineage::Lineage,
     command::{Alarm, AlarmChange, AlarmKind, Command as Proposal},
@@ -28,11 +33,12 @@ use quorate_web::{
 use std::{
     env, fmt,
     fs::{self, DirBuilder, File},
+    io,
     os::{
-        fd::AsRawFd as _,
+        fd::{AsRawFd as _, OwnedFd},
         unix::{fs::DirBuilderExt as _, net::UnixListener},
     },
-    path::{PathBuf, absolute},
+    path::{Path, PathBuf, absolute},
     process::Stdio,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
@@ -44,14 +50,8 @@ use tokio::{
     time::sleep,
 };
 
-/// The names and descriptions of the gauges of a backup.
-pub const GAUGES: [(&str, &str); 5] = [
-    ("quorate_backup_changes_saved_until_timestamp_seconds", "Time up to which all changes are saved"),
-    ("quorate_backup_snapshot_timestamp_seconds", "Time of the newest snapshot"),
-    ("quorate_backup_verified_timestamp_seconds", "Time of the newest successful trial restore"),
-    ("quorate_backup_failing", "Tasks with a failed last attempt"),
-    ("quorate_backup_refused", "Whether the backup has data that the cluster must not replace: 1 is yes"),
-];
+/// The directory, in the data directory, for temporary files.
+pub(crate) const FOLDER: &str = "quorate-backup-work";
 /// The exit code of a child that must not write to the backup.
 pub const REFUSED: u8 = 20;
 /// As [`REFUSED`], if the backup proves that the cluster went back in time.
@@ -63,14 +63,14 @@ const EVENTS: [(&str, &str); 2] = [
         "Time at which this process last let a member replace itself, or 0",
     ),
 ];
-/// Interval at which the role, the free space and the metrics of the child are read.
+/// Interval at which the role, the free space and the free memory are read.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// First and longest pause before a failed backup starts again.
 const PAUSE: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-const FAILING: &str = "quorate_backup_failing 1";
+/// A former leader reports the last state of its backup for this time, because the next leader must read it first.
+const HANDOVER: Duration = Duration::from_secs(10);
 const WORK: &str = "work";
-const METRICS: &str = "work/metrics";
 
 /// The source of the metrics and of the verdict on the backup.
 #[derive(Clone, Debug)]
@@ -81,8 +81,8 @@ pub(super) struct BackupMetrics {
 
 #[derive(Debug, Default)]
 struct Values {
-    /// The start of this leadership, and the values of [`GAUGES`].
-    leading: Option<(Instant, [f64; 5])>,
+    /// The start of this leadership, and the last report.
+    leading: Option<(Instant, Report)>,
     restored_ms: u64,
 }
 
@@ -101,10 +101,7 @@ impl Supervisor {
         // A new directory is certainly private. If the old one remains, the next step fails.
         let _ = fs::remove_dir_all(&folder);
         let to = self.config.backup.backup_to.clone()?;
-        let opened = DirBuilder::new().mode(0o700).create(&folder).and_then(|()| File::open(&folder));
-        // The real path may be too long for a socket.
-        let socket = opened
-            .and_then(|opened| UnixListener::bind(format!("/proc/self/fd/{}/socket", opened.as_raw_fd())));
+        let socket = DirBuilder::new().mode(0o700).create(&folder).and_then(|()| nameless_socket(&folder));
         if let Err(error) = &socket {
             // A member with a full disk must still start.
             tracing::error!(
@@ -113,9 +110,10 @@ impl Supervisor {
             );
         }
         actix_rt::spawn(self.clone().report_health(socket.is_ok()));
-        let socket = socket.ok()?;
+        actix_rt::spawn(self.clone().remember_volume(to.clone()));
+        let (socket, handle) = socket.ok()?;
         actix_rt::spawn(self.clone().follow_master_key(to.clone()));
-        actix_rt::spawn(self.supervise(to));
+        actix_rt::spawn(self.supervise(to, handle));
         Some((
             Bound::Unix(socket),
             ListenerOptions { is_root: true, readiness, ..ListenerOptions::default() },
@@ -123,7 +121,7 @@ impl Supervisor {
     }
 
     fn folder(&self) -> PathBuf {
-        self.config.data_dir.join("quorate-backup-work")
+        self.config.data_dir.join(FOLDER)
     }
 
     fn leads(&self) -> bool {
@@ -134,30 +132,43 @@ impl Supervisor {
     /// The age must also grow while no child runs.
     async fn report_health(self, can_run: bool) {
         let mut worked = Instant::now();
+        let unknown = || BackupHealth { is_unknown: true, ..BackupHealth::default() };
+        let mut last = (Instant::now(), unknown());
         loop {
-            if self.leads() {
-                self.metrics.update(if can_run { "" } else { FAILING });
-            } else {
+            if !self.leads() {
                 self.metrics.values().leading = None;
+            } else {
+                let no_socket =
+                    || "the leader cannot create a socket in its data directory: restart it".to_owned();
+                self.metrics.update(|report| {
+                    if !can_run {
+                        report.errors = vec![no_socket()];
+                    }
+                });
             }
-            let leading = self.metrics.values().leading;
-            if leading.is_none_or(|(_, [.., failing, _])| failing < 1.0) {
+            let leading = self.metrics.values().leading.clone();
+            if leading.as_ref().is_none_or(|(_, report)| report.errors.is_empty()) {
                 worked = Instant::now();
             }
-            let health = leading.map(|(since, [saved_s, .., refused])| {
-                let age_ms = Clock.now().wall.0.saturating_sub((saved_s * 1e3) as u64);
-                BackupHealth {
-                    behind_ms: if saved_s > 0.0 { age_ms } else { since.elapsed().as_millis() as u64 },
+            if let Some((since, report)) = leading {
+                let age_ms = report.saved_until.map(|saved| Clock.now().wall.0.saturating_sub(saved.0));
+                let health = BackupHealth {
+                    behind_ms: age_ms.unwrap_or_else(|| since.elapsed().as_millis() as u64),
+                    is_unknown: age_ms.is_none(),
                     failing_ms: worked.elapsed().as_millis() as u64,
-                    is_refused: refused > 0.0,
-                }
-            });
-            self.metrics.observations.set_backup(health.unwrap_or_default());
+                    is_refused: report.is_refused,
+                    is_broken: report.is_broken,
+                    error: report.errors.into_iter().next(),
+                };
+                last = (Instant::now(), health);
+            }
+            let is_recent = last.0.elapsed() < HANDOVER;
+            self.metrics.observations.set_backup(if is_recent { last.1.clone() } else { unknown() });
             sleep(INTERVAL).await;
         }
     }
 
-    async fn supervise(self, to: String) {
+    async fn supervise(self, to: String, socket: OwnedFd) {
         let mut pause = PAUSE;
         let mut lacked_room = None;
         loop {
@@ -165,7 +176,8 @@ impl Supervisor {
                 sleep(INTERVAL).await;
             }
             let began = Instant::now();
-            let ended = self.run_child(&to, &mut lacked_room).await;
+            let ended = self.run_child(&to, &socket, &mut lacked_room).await;
+            self.metrics.update(|report| report.is_verifying = false);
             let work = self.folder().join(WORK);
             // The next child deletes any rest.
             let _ = spawn_blocking(move || fs::remove_dir_all(work)).await;
@@ -175,7 +187,7 @@ impl Supervisor {
                     target: "quorate", to, error = format!("{error:#}"), pause_s = pause.as_secs_f64(),
                     "the backup has stopped, and starts again after a pause"
                 );
-                self.metrics.update(FAILING);
+                self.metrics.update(|report| report.errors = vec![format!("{error:#}")]);
                 self.wait(pause).await;
             } else {
                 pause = PAUSE;
@@ -195,31 +207,53 @@ impl Supervisor {
     }
 
     /// Succeeds when this member no longer leads, or must turn trial restores on or off. Returning kills the child.
-    async fn run_child(&self, to: &str, lacked_room: &mut Option<Instant>) -> Result<()> {
+    async fn run_child(&self, to: &str, socket: &OwnedFd, lacked_room: &mut Option<Instant>) -> Result<()> {
         let verify_interval = self.verify_interval(lacked_room);
         let work = self.folder().join(WORK);
         fs::create_dir_all(&work).map_err(failed("create", &work))?;
         let mut command = self.command(to)?;
         command.arg("--for-member").arg(format!("--verify-interval={}ms", verify_interval.as_millis()));
+        command.arg(format!("--endpoints=unix:///proc/self/fd/{}", socket.as_raw_fd()));
+        command.args(self.has_seen_backup(to).then_some("--had-backup")).stdout(Stdio::piped());
         let mut child = command.spawn().context("cannot start `quorate backup`")?;
         tracing::info!(target: "quorate", to, "this member runs the backup");
         // The child exits when this pipe closes, so it never outlives the member.
         let _input = child.stdin.take();
         let mut errors = BufReader::new(child.stderr.take().context("the backup has no pipe")?).lines();
+        let mut reports = BufReader::new(child.stdout.take().context("the backup has no pipe")?).lines();
+        let mut last_error = None;
         while self.leads() && self.verify_interval(lacked_room) == verify_interval {
-            self.metrics.update(&fs::read_to_string(self.folder().join(METRICS)).unwrap_or_default());
-            let Ok(line) = tokio::time::timeout(INTERVAL, errors.next_line()).await else { continue };
-            let Some(error) = line? else {
+            let line = tokio::select! {
+                Ok(Some(line)) = reports.next_line() => {
+                    // The other lines are for people.
+                    if let Ok(new) = serde_json::from_str(&line) {
+                        self.metrics.update(|report| *report = new);
+                    }
+                    continue;
+                }
+                line = errors.next_line() => line?,
+                () = sleep(INTERVAL) => continue,
+            };
+            let Some(error) = line else {
                 let status = child.wait().await?;
                 if let Some(Ok(code @ (REFUSED | SUPERSEDED))) = status.code().map(u8::try_from) {
-                    self.metrics.update("quorate_backup_refused 1");
+                    self.metrics.update(|report| report.is_refused = true);
                     if code == SUPERSEDED {
                         self.raise_alarm(to).await;
                     }
                 }
-                bail!("`quorate backup` has ended with {status}");
+                // After a signal, the last line is not the cause.
+                let cause = last_error.filter(|_| status.code().is_some());
+                bail!(cause.unwrap_or_else(|| format!("`quorate backup` has ended with {status}")));
             };
             tracing::warn!(target: "quorate", to, error, "the backup has a problem");
+            self.metrics.update(|report| {
+                // Until its first session, the child prints no report.
+                if report.saved_until.is_none() {
+                    report.errors = vec![error.clone()];
+                }
+            });
+            last_error = Some(error);
         }
         Ok(child.kill().await?)
     }
@@ -237,17 +271,25 @@ impl Supervisor {
         let _ = self.backend.propose(raise, Context::internal(None), &mut Timeline::default()).await;
     }
 
-    /// Zero for one interval after the disk was nearly full, because a trial restore must not raise NOSPACE.
+    /// Zero for one interval after the disk or the memory was nearly full. A trial restore must not raise NOSPACE, and
+    /// in a container, the kernel would end the member together with its child.
     fn verify_interval(&self, lacked_room: &mut Option<Instant>) -> Duration {
         let disk = *self.shared.disk.borrow();
         let interval = self.config.backup.backup_verify_interval;
-        if interval.is_zero() || disk.spare_bytes(self.backend.current().state_size()) >= MARGIN_BYTES {
-            lacked_room.take_if(|since| since.elapsed() >= interval.max(PAUSE_MAX));
-        } else if lacked_room.replace(Instant::now()).is_none() {
-            tracing::warn!(
-                target: "quorate",
-                "the backup continues without trial restores, because --data-dir is nearly full: enlarge the disk"
-            );
+        let is_verifying =
+            self.metrics.values().leading.as_ref().is_some_and(|(_, report)| report.is_verifying);
+        let lack = if disk.spare_bytes(self.backend.current().state_size()) < MARGIN_BYTES {
+            Some("--data-dir is nearly full: enlarge the disk")
+        } else {
+            (is_verifying && is_group_nearly_full(Path::new("/")))
+                .then_some("the memory is nearly used up: raise its limit")
+        };
+        match lack.filter(|_| !interval.is_zero()) {
+            None => drop(lacked_room.take_if(|since| since.elapsed() >= interval.max(PAUSE_MAX))),
+            Some(lack) if lacked_room.replace(Instant::now()).is_none() => {
+                tracing::warn!(target: "quorate", "the backup continues without trial restores, because {lack}");
+            }
+            Some(_) => {}
         }
         if lacked_room.is_some() { Duration::ZERO } else { interval }
     }
@@ -257,14 +299,7 @@ impl Supervisor {
         let founding = self.config.founding();
         // This path stays valid when an upgrade replaces the file.
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("quorate").args([
-            "backup",
-            "--endpoints=unix://socket",
-            "--work-dir",
-            WORK,
-            "--metrics-file",
-            METRICS,
-        ]);
+        command.arg0("quorate").args(["backup", "--work-dir", WORK]);
         command.arg("--to").arg(if to.contains("://") { PathBuf::from(to) } else { absolute(to)? });
         command.args(founding.map(|founding| format!("--owner={}", founding.cluster)));
         command.arg(format!("--retention={}ms", backup.backup_retention.as_millis()));
@@ -285,9 +320,26 @@ impl Supervisor {
     }
 }
 
+/// A socket without a name in the directory, because kubeadm copies the data directory and fails at a socket. Only
+/// children can connect to it: they inherit the returned handle, which /proc turns into a path.
+fn nameless_socket(private: &Path) -> io::Result<(UnixListener, OwnedFd)> {
+    let directory = File::open(private)?;
+    // The real path may be too long for a socket.
+    let path = format!("/proc/self/fd/{}/socket", directory.as_raw_fd());
+    let socket = UnixListener::bind(&path)?;
+    let handle = nix::fcntl::open(path.as_str(), OFlag::O_PATH, Mode::empty());
+    fs::remove_file(path)?;
+    Ok((socket, handle?))
+}
+
 impl BackupMetrics {
     pub fn new(observations: Observations) -> Self {
         Self { values: Arc::default(), observations }
+    }
+
+    /// Whether this member leads, and its backup has accepted the cluster and has saved changes.
+    pub fn has_saved(&self) -> bool {
+        self.values().leading.as_ref().is_some_and(|(_, report)| report.saved_until.is_some())
     }
 
     pub fn note_lineage(&self, lineage: &Lineage) {
@@ -298,25 +350,21 @@ impl BackupMetrics {
         self.values.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adopts the values in a text of Prometheus' format.
-    fn update(&self, text: &str) {
-        let mut values = self.values();
-        let (_, gauges) = values.leading.get_or_insert_with(|| (Instant::now(), Default::default()));
-        for ((name, _), value) in GAUGES.into_iter().zip(gauges) {
-            *value = text
-                .lines()
-                .find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok())
-                .unwrap_or(*value);
-        }
+    /// Changes the report. It outlasts a child, so the next one begins with the last known times.
+    fn update(&self, change: impl FnOnce(&mut Report)) {
+        change(&mut self.values().leading.get_or_insert_with(|| (Instant::now(), Report::default())).1);
     }
 }
 
 impl Collector for BackupMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let Values { leading, restored_ms } = *self.values();
+        let (restored_ms, gauges) = {
+            let values = self.values();
+            (values.restored_ms, values.leading.as_ref().map(|(_, report)| report.gauges()))
+        };
         let times = [restored_ms, self.observations.replaced_at_ms()].map(|ms| ms as f64 / 1e3);
-        let gauges = GAUGES.into_iter().zip(leading.into_iter().flat_map(|(_, gauges)| gauges));
-        for ((name, help), value) in EVENTS.into_iter().zip(times).chain(gauges) {
+        let events = EVENTS.into_iter().zip(times).map(|((name, help), time)| (name, help, time));
+        for (name, help, value) in events.chain(gauges.into_iter().flatten()) {
             ConstGauge::new(value).encode(encoder.encode_descriptor(
                 name,
                 help,

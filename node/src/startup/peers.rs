@@ -6,7 +6,7 @@ use crate::{
     clock::Clock,
     net::{
         listen::{Bound, Endpoint, WorkerContext},
-        transport::{ANSWER_TIMEOUT, PeerEvent, PeerSettings, PeerTls, Transport, ask},
+        transport::{PeerEvent, PeerSettings, PeerTls, Transport, ask},
     },
     url::{NO_UNIX_PEERS, Url},
 };
@@ -18,6 +18,7 @@ use quorate_core::{
         admission::{Announced, OwnLog, Roster},
         auto_join::token_checksum,
         joining::CONFIRM_TIMEOUT,
+        start::{Presence, Readiness},
     },
     types::timeline::Timeline,
 };
@@ -35,16 +36,15 @@ use tokio::time::sleep;
 /// Pause between two checks whether a confirmation is due.
 const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
 
-/// `announced`: announcements in the log that this process found. `process`: a random number that identifies
-/// this process.
+/// `announced`: announcements in the log that this process found.
 pub(super) fn settings(
     config: &Config,
     context: &WorkerContext,
     fresh: &Arc<AtomicBool>,
     own_log: &Arc<Mutex<OwnLog>>,
+    readiness: &Arc<Mutex<Readiness>>,
     announced: Announced,
     tls: PeerTls,
-    process: u64,
 ) -> PeerSettings {
     let shared = Arc::clone(&context.shared);
     let backend = context.backend();
@@ -53,7 +53,7 @@ pub(super) fn settings(
         cluster: shared.member.cluster,
         member: shared.member.member,
         incarnation: shared.member.incarnation,
-        process,
+        process: u64::from_le_bytes(crate::random()),
         token: config.auto_join.then(|| token_checksum(&config.initial_cluster_token)),
         fresh: Arc::clone(fresh),
         own_log: Arc::clone(own_log),
@@ -73,6 +73,23 @@ pub(super) fn settings(
         has_leader: Arc::new({
             let shared = Arc::clone(&shared);
             move || shared.leadership.borrow().leader.is_some()
+        }),
+        describe: Arc::new({
+            let (shared, announced, readiness) =
+                (Arc::clone(&shared), announced.clone(), Arc::clone(readiness));
+            let own_token = token_checksum(&config.initial_cluster_token);
+            move |token| {
+                let configuration = shared.configuration.borrow().clone();
+                let roster = Roster::new(&shared.view.borrow(), &announced).as_logged(&configuration);
+                let awaits_backup = readiness.lock().unwrap_or_else(PoisonError::into_inner).awaits_backup();
+                Presence {
+                    member: shared.member.member,
+                    running: roster.describe(shared.member.cluster),
+                    has_leader: shared.leadership.borrow().leader.is_some(),
+                    has_same_token: token == own_token,
+                    awaits_backup,
+                }
+            }
         }),
         answer: Arc::new({
             let backend = backend.clone();
@@ -126,8 +143,7 @@ pub(super) async fn confirm_log(backend: MemberHandle, own_log: Arc<Mutex<OwnLog
         let now = Clock.now().monotonic;
         let due = own_log.lock().unwrap_or_else(PoisonError::into_inner).confirm(&view, durable, now);
         if let Some(command) = due {
-            let context = Context::internal(Some(Instant::now() + ANSWER_TIMEOUT));
-            match backend.propose(command, context, &mut Timeline::default()).await {
+            match backend.propose(command, Context::internal(None), &mut Timeline::default()).await {
                 Ok(_) => tracing::debug!(target: "quorate", "confirmed the end of the log of this member"),
                 Err(rejection) => tracing::debug!(
                     target: "quorate", error = ?rejection,

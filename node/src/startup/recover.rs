@@ -1,12 +1,15 @@
-//! Recovers the state of a member from its files. [`quorate_core::cluster::start`] decides how the member starts; this
-//! module reads the files and carries out the decision.
+//! Reads the files of a member, and opens them once [`quorate_core::cluster::start`] has decided how it starts.
 
+use super::{
+    applicant, outdated,
+    ways::{self, Entered},
+};
 use crate::{
     random,
     storage::{
         data_dir::DataDir,
-        durable, owner,
-        state::{FjallReader, StateStore, memtable_bytes},
+        owner,
+        state::{FjallReader, StateStore, memtable_bytes, unpersisted_bytes},
         wal,
     },
     telemetry::member_names::MEMBER_NAMES,
@@ -15,7 +18,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use quorate_config::{
     identity::{self, Founding},
-    memory::{MEMTABLE, MemoryBudget, RECENT_ROWS, UNPERSISTED, VALUE_MEMTABLE},
+    memory::{MEMTABLE, MemoryBudget, RECENT_ROWS, VALUE_MEMTABLE},
 };
 use quorate_core::{
     cluster::{
@@ -23,13 +26,13 @@ use quorate_core::{
         auto_join::is_beyond_repair,
         feature_level::FeatureLevel,
         lineage,
-        start::{self, LogFound, Place, Start, StateFound},
+        start::{self, Breakage, Data, LogFound, MemberData, Place, Start, StartError, StateFound},
     },
-    consensus::{Configuration, Entry},
+    consensus::Configuration,
     kv::mvcc::CleaningLimits,
-    machine::{Machine, MachineLimits, MachineSettings, check_last_row, stored_applied},
+    machine::{Machine, MachineLimits, MachineSettings, check_last_row, stored_applied, stored_revision},
     storage::ReadFailed,
-    types::{Incarnation, LogId, LogIndex, SegmentId, StateNumber},
+    types::{Incarnation, LineageId, LogId, LogIndex, MemberId, SegmentId, StateNumber},
     wal::{
         Cipher, Identity, Planner, RECORDS_START, Recovered, WalDamage, WalSettings, bootstrap_entries,
         is_blank, segment_file_name,
@@ -63,17 +66,18 @@ pub struct Flags<'a> {
 }
 
 impl Flags<'_> {
+    /// May wait for a discovery.
+    pub(super) fn founders(&self) -> Result<Founding> {
+        let given = || self.founding.as_ref().cloned().map_err(|error| anyhow!("{error:#}"));
+        self.discover.map_or_else(given, |discover| discover())
+    }
+
     fn name_others(&self) -> bool {
         self.join.is_some()
             || self.discover.is_some()
             || self.founding.as_ref().is_ok_and(|founding| founding.members.len() > 1)
     }
 }
-
-/// The error of a start after which only a new member can take this place.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct BeyondRepair(String);
 
 /// The state from which a member starts.
 #[derive(Debug)]
@@ -96,69 +100,175 @@ pub struct RecoveredMember {
     pub bootstrap: Configuration,
 }
 
-/// Opens the state store and the log, and decides how the member starts. Nothing on disk changes before the
-/// decision.
+/// Opens the data as a start does, for a tool.
 ///
 /// # Errors
 /// The reason why this member must not start, with the file and the next step.
 pub fn recover(directory: &DataDir, flags: &Flags<'_>, memory: MemoryBudget) -> Result<RecoveredMember> {
-    let mut phases = Phases::default();
-    let files = wal::list(directory.wal())?;
-    let mut found = Found::read(directory, &files.segments, memory, LogIndex(0), &|_| {}, &mut phases)?;
-    found.load_index(memory);
-    phases.index_ms = phases.lap();
-    let decision = found.decide(directory, flags)?;
-    if let Ok(log) = &found.log
-        && let Some(conflict) = owner::conflict(directory.root(), log.identity.member)?
-    {
-        bail!(conflict);
+    match ways::enter(directory, flags, memory, None)? {
+        Entered::Member(recovered) => Ok(*recovered),
+        Entered::Removed(member) => bail!("member {member} was removed from the cluster"),
     }
-    if matches!(decision, Start::Replay | Start::AwaitState) && found.state_found() != StateFound::Empty {
-        found.replace_lost_state(directory, memory)?;
-        return recover(directory, flags, memory);
+}
+
+/// The source of the ids of a starting member, and of the members to connect to.
+pub(super) enum Origin {
+    Log,
+    Founders(Founding),
+    Place(identity::Place),
+}
+
+/// A data directory before the decision of a start.
+pub(super) struct Inspected<'a> {
+    directory: &'a DataDir,
+    flags: &'a Flags<'a>,
+    memory: MemoryBudget,
+    files: wal::Listing,
+    found: Found,
+    decision: Start,
+    phases: Phases,
+}
+
+impl<'a> Inspected<'a> {
+    pub fn read(directory: &'a DataDir, flags: &'a Flags<'a>, memory: MemoryBudget) -> Result<Self> {
+        let mut phases = Phases::default();
+        let files = wal::list(directory.wal())?;
+        let mut found = Found::read(directory, &files.segments, memory, LogIndex(0), &|_| {}, &mut phases)?;
+        found.load_index(memory);
+        phases.index_ms = phases.lap();
+        let log = found.log.as_ref();
+        let has_others = log.ok().and_then(start::has_others).unwrap_or_else(|| flags.name_others());
+        let decision =
+            start::decide(log.map_or_else(LogError::found, LogFound::of), found.state_found(), has_others);
+        Ok(Self { directory, flags, memory, files, found, decision, phases })
     }
-    if found.is_replaced_founder(flags) {
-        found.leave_founder(directory, &files)?;
-        return recover(directory, flags, memory);
+
+    /// The owner of the log.
+    pub fn member(&self) -> Option<MemberId> {
+        self.found.log.as_ref().ok().map(|log| log.identity.member)
     }
-    let Found { log, state, machine, state_number, .. } = found;
-    let store = state.map_err(anyhow::Error::msg)?.store;
-    let founded = decision == Start::BeginAsNew;
-    let (identity::Place { identity, configuration: bootstrap, lineage: joined }, entries) =
-        begin(directory, log.as_ref().ok(), flags)?;
-    tidy_log(directory, &files, founded)?;
-    owner::record(directory.root(), identity.member)?;
-    let mut log = log.unwrap_or_else(|_| {
-        Planner::bootstrap_encrypted(identity, entries, WalSettings::default(), random(), cipher(directory))
-    });
-    log_repairs(directory, &log, &store);
-    let mut machine = match machine {
-        Some(machine) => machine,
-        None => open_machine(&log, &store, memory).map_err(anyhow::Error::msg)?,
-    };
-    if decision == Start::AwaitState {
-        tracing::warn!(
-            target: "quorate",
-            "this member has lost its state and cannot rebuild it from its log; it serves clients after \
-             another member has sent a snapshot"
+
+    /// The lineage of data with which the member can start.
+    pub fn lineage(&self) -> Option<LineageId> {
+        let log = self.found.log.as_ref().ok().filter(|_| !matches!(self.decision, Start::Reject(_)))?;
+        lineage::of_data(log, self.found.machine.as_ref().and_then(|machine| machine.view().lineage().id))
+    }
+
+    /// The facts for [`start::Starter`]. Fails for the log of another member.
+    pub fn data(&self) -> Result<Data> {
+        if let Start::Reject(error) = self.decision {
+            return Ok(Data::Broken(self.breakage(error)));
+        }
+        let Ok(log) = &self.found.log else { return Ok(Data::Empty) };
+        let identity = log.identity.clone();
+        if let Some(conflict) = owner::conflict(self.directory.root(), identity.member)? {
+            bail!(conflict);
+        }
+        let view = self.found.machine.as_ref().map(Machine::view);
+        let is_removed = view.as_ref().is_some_and(|view| view.removed().contains(&identity.member));
+        let is_imported = view.is_some_and(|view| view.import_check().is_some());
+        let outdated = outdated::reason(self.directory, &identity)?;
+        Ok(if is_removed || outdated.is_none() && applicant::has_left_as(identity.member) {
+            Data::Removed
+        } else if !log.holds_only_bootstrap() || is_imported || outdated.is_some() {
+            self.member_data(outdated)
+        } else if log.planner.end().index == LogIndex(0) {
+            Data::Joining(identity)
+        } else {
+            Data::Founding(identity)
+        })
+    }
+
+    /// The data as that of a member, if there is a log.
+    pub fn member_data(&self, outdated: Option<String>) -> Data {
+        let Ok(log) = &self.found.log else { return Data::Empty };
+        let stored = self.found.machine.as_ref().and_then(Machine::configuration);
+        let members = start::newest_members(log, stored).cloned().unwrap_or_default();
+        Data::Member(MemberData { identity: log.identity.clone(), members, outdated })
+    }
+
+    fn breakage(&self, error: StartError) -> Breakage {
+        let Self { directory, found, .. } = self;
+        let wal = directory.wal().display().to_string();
+        let state = directory.states().path(found.state_number).display().to_string();
+        let text = error.explain(
+            Place { directory: &wal, found: &found.describe_log() },
+            Place { directory: &state, found: &found.describe_state() },
         );
-        machine.mark_diverged();
+        let damage = if let Err(LogError::Damaged(damage)) = &found.log { Some(damage) } else { None };
+        let revision = match &found.state {
+            Ok(state) => stored_revision(&state.store.reader()).ok(),
+            // An absent state is not damaged.
+            Err(_) => (!Path::new(&state).exists()).then(Default::default),
+        };
+        Breakage { error, is_beyond_repair: is_beyond_repair(error, damage), revision, text }
     }
-    log.learn_lineage(lineage::of_data(&log, machine.view().lineage().id).or(joined));
-    let identity = log.identity.clone();
-    let incarnation = log.incarnation;
-    MEMBER_NAMES.learn(machine.view().members().into_iter().map(|member| (member.id, member.name)));
-    let Phases { state_ms, log_ms, index_ms, .. } = phases;
-    tracing::info!(
-        target: "quorate",
-        member_id = %identity.member, cluster_id = %identity.cluster, incarnation = log.incarnation.0,
-        lineage = log.planner.lineage().map(tracing::field::display),
-        applied = machine.applied().index.0, replayed = log.entries.len(), founded, state_ms, log_ms,
-        index_ms, "recovered"
-    );
-    delete_unused_states(directory, state_number, &log)?;
-    let announced = Announced::in_log(&log);
-    Ok(RecoveredMember { identity, incarnation, founded, announced, log, store, machine, bootstrap })
+
+    /// Repairs the files, and makes the state from which the member runs.
+    pub fn open(mut self, origin: Origin) -> Result<RecoveredMember> {
+        let Self { directory, flags, memory, .. } = self;
+        if matches!(self.decision, Start::Replay | Start::AwaitState)
+            && self.found.state_found() != StateFound::Empty
+        {
+            self.found.replace_lost_state(directory, memory)?;
+            self = Self::read(directory, flags, memory)?;
+        }
+        if let Start::Reject(error) = self.decision {
+            bail!(self.breakage(error).text);
+        }
+        let Self { files, found: Found { log, state, machine, state_number }, decision, phases, .. } = self;
+        let store = state.map_err(anyhow::Error::msg)?.store;
+        let founded = decision == Start::BeginAsNew;
+        let mut entries = Vec::new();
+        let identity::Place { identity, configuration: bootstrap, lineage: joined } = match origin {
+            Origin::Log => place_in(log.as_ref().map_err(|error| anyhow!("{error}"))?, flags),
+            Origin::Place(place) => place,
+            Origin::Founders(founding) => {
+                let configuration;
+                (entries, configuration) = bootstrap_entries(&founding.members);
+                identity::Place { identity: founding.identity(), configuration, lineage: None }
+            }
+        };
+        tidy_log(directory, &files, founded)?;
+        owner::record(directory.root(), identity.member)?;
+        let mut log = log.unwrap_or_else(|_| {
+            Planner::bootstrap_encrypted(
+                identity,
+                entries,
+                WalSettings::default(),
+                random(),
+                cipher(directory),
+            )
+        });
+        log_repairs(directory, &log, &store);
+        let mut machine = match machine {
+            Some(machine) => machine,
+            None => open_machine(&log, &store, memory).map_err(anyhow::Error::msg)?,
+        };
+        if decision == Start::AwaitState {
+            tracing::warn!(
+                target: "quorate",
+                "this member has lost its state and cannot rebuild it from its log; it serves clients after \
+                 another member has sent a snapshot"
+            );
+            machine.mark_diverged();
+        }
+        log.learn_lineage(lineage::of_data(&log, machine.view().lineage().id).or(joined));
+        let identity = log.identity.clone();
+        let incarnation = log.incarnation;
+        MEMBER_NAMES.learn(machine.view().members().into_iter().map(|member| (member.id, member.name)));
+        let Phases { state_ms, log_ms, index_ms, .. } = phases;
+        tracing::info!(
+            target: "quorate",
+            member_id = %identity.member, cluster_id = %identity.cluster, incarnation = log.incarnation.0,
+            lineage = log.planner.lineage().map(tracing::field::display),
+            applied = machine.applied().index.0, replayed = log.entries.len(), founded, state_ms, log_ms,
+            index_ms, "recovered"
+        );
+        delete_unused_states(directory, state_number, &log)?;
+        let announced = Announced::in_log(&log);
+        Ok(RecoveredMember { identity, incarnation, founded, announced, log, store, machine, bootstrap })
+    }
 }
 
 /// The content of a data directory, as far as it can be read.
@@ -192,6 +302,7 @@ impl Found {
         let contents = read_ahead(segments)?;
         let states = directory.states();
         let oldest = states.oldest().with_context(|| unreadable(directory))?;
+        crate::storage::earlier::reject(&states.path(oldest))?;
         let mut state = open_state(directory, &states.path(oldest), memory);
         phases.state_ms = phases.lap();
         let stored = state.as_ref().ok().and_then(|state| state.applied);
@@ -254,25 +365,6 @@ impl Found {
         }
     }
 
-    /// An error if the member must not start.
-    fn decide(&self, directory: &DataDir, flags: &Flags<'_>) -> Result<Start> {
-        let log = self.log.as_ref();
-        let has_others = log.ok().and_then(start::has_others).unwrap_or_else(|| flags.name_others());
-        let decision =
-            start::decide(log.map_or_else(LogError::found, LogFound::of), self.state_found(), has_others);
-        let Start::Reject(rejected) = decision else { return Ok(decision) };
-        let in_log = self.describe_log();
-        let wal = directory.wal().display().to_string();
-        let state = directory.states().path(self.state_number).display().to_string();
-        let in_state = self.describe_state();
-        let text = rejected.explain(
-            Place { directory: &wal, found: &in_log },
-            Place { directory: &state, found: &in_state },
-        );
-        let damage = if let Err(LogError::Damaged(damage)) = log { Some(damage) } else { None };
-        Err(if is_beyond_repair(rejected, damage) { BeyondRepair(text).into() } else { anyhow!(text) })
-    }
-
     /// Replaces a state store that cannot be used by an empty one, and keeps the damaged files.
     fn replace_lost_state(self, directory: &DataDir, memory: MemoryBudget) -> Result<()> {
         let path = directory.states().path(self.state_number);
@@ -283,32 +375,6 @@ impl Found {
         tracing::warn!(
             target: "quorate", reason = emptied.repaired,
             "the state store is lost; rebuilding it from the log or from another member"
-        );
-        Ok(())
-    }
-
-    /// Whether the log has only the list of founders, and the running cluster expects a new member in this
-    /// place. A start with `--initial-cluster-state=new` writes such a log before the others can reject it.
-    fn is_replaced_founder(&self, flags: &Flags<'_>) -> bool {
-        let (Ok(log), Some(join)) = (&self.log, flags.join) else { return false };
-        log.holds_only_bootstrap()
-            && log.planner.end().index > LogIndex(0)
-            && join(Some(log.identity.clone())).is_ok_and(|place| place.identity != log.identity)
-    }
-
-    /// Empties the data directory. The state comes first, because a state without a log prevents a start.
-    fn leave_founder(self, directory: &DataDir, files: &wal::Listing) -> Result<()> {
-        let state = directory.states().path(self.state_number);
-        // The files must be closed first.
-        drop(self);
-        StateStore::delete(&state)?;
-        let created = fs::create_dir(&state).and_then(|()| durable::sync_name(&state));
-        created.with_context(|| format!("cannot create {}", state.display()))?;
-        let aside = files.move_aside(directory.wal())?;
-        tracing::warn!(
-            target: "quorate", moved_to = %aside.unwrap_or_default().display(),
-            "the log of an earlier start with --initial-cluster-state=new has no data and was moved aside; \
-             this member joins the running cluster"
         );
         Ok(())
     }
@@ -372,48 +438,15 @@ fn delete_unused_states(directory: &DataDir, current: StateNumber, log: &Recover
     Ok(())
 }
 
-/// The identity of this member, the first entries of a new cluster, and the members to connect to until the
-/// state contains them. A joining member receives its entries from the leader. Until it has entries, it asks
-/// for its identity at each start.
-fn begin(
-    directory: &DataDir,
-    log: Option<&Recovered>,
-    flags: &Flags<'_>,
-) -> Result<(identity::Place, Vec<Entry>)> {
-    let is_empty = log.is_none_or(|log| log.planner.end().index == LogIndex(0));
-    if let (Some(join), true) = (flags.join, is_empty) {
-        let place = join(log.map(|log| log.identity.clone()))?;
-        let identity = &place.identity;
-        return match log.map(|log| &log.identity) {
-            Some(owner) if owner != identity => bail!(
-                "the data directory {} belongs to member {} of cluster {}, but the running cluster knows \
-                 this member as {} of cluster {}. The directory has no data yet: delete it and start \
-                 again",
-                directory.root().display(),
-                owner.member,
-                owner.cluster,
-                identity.member,
-                identity.cluster
-            ),
-            _ => Ok((place, Vec::new())),
-        };
-    }
-    let Some(log) = log else {
-        let given = || flags.founding.as_ref().cloned().map_err(|error| anyhow!("{error:#}"));
-        let founding = flags.discover.map_or_else(given, |discover| discover())?;
-        let (entries, configuration) = bootstrap_entries(&founding.members);
-        return Ok((
-            identity::Place { identity: founding.identity(), configuration, lineage: None },
-            entries,
-        ));
-    };
+/// The ids in the log, and the members to connect to until the state contains them.
+fn place_in(log: &Recovered, flags: &Flags<'_>) -> identity::Place {
     let founding = flags.founding.as_ref().ok();
     let founding =
         founding.filter(|founding| flags.discover.is_none() && founding.identity() == log.identity);
     let named = founding.map(|founding| bootstrap_entries(&founding.members).1);
     // If this list is empty, the other members still connect to this one.
     let configuration = start::first_members(log).cloned().or(named).unwrap_or_default();
-    Ok((identity::Place { identity: log.identity.clone(), configuration, lineage: None }, Vec::new()))
+    identity::Place { identity: log.identity.clone(), configuration, lineage: None }
 }
 
 /// An open state store.
@@ -440,7 +473,7 @@ pub fn machine_limits(memory: MemoryBudget) -> MachineLimits {
         checkpoint_bytes: memtable_bytes(memory, MEMTABLE),
         cleaning: CleaningLimits { garbage_bytes: file_bytes / 4, ..CleaningLimits::default() },
         cached_bytes: memory.of(RECENT_ROWS),
-        unpersisted_bytes: memory.of(UNPERSISTED),
+        unpersisted_bytes: unpersisted_bytes(memory),
         earlier_bytes: quorate_core::member::index_quota_bytes(memory.index_bytes()),
         feature_level: feature_level(),
         ..MachineLimits::default()

@@ -1,15 +1,15 @@
-//! `--restore-from`: decides whether a founder starts from a backup. The program provides the code that reads it.
+//! `--restore-from`: fills the data directory of a founder. The program provides the code that reads the backup.
 
 use crate::{
     import::{self, IMPORTED_STATE},
-    net::transport::{self, PeerTls, hello::ClusterReply},
-    storage::{data_dir::DataDir, durable, error::failed, state::StateStore, wal},
-    url::Url,
+    storage::{aside, data_dir::DataDir, durable, error::failed, owner, state::StateStore, wal},
 };
-use anyhow::{Context as _, Result, bail, ensure};
-use futures::future::join_all;
+use anyhow::{Context as _, Result};
 use quorate_config::{BackupSettings, identity::Founding};
-use quorate_core::types::{ClusterId, Revision};
+use quorate_core::{
+    cluster::start::check_restored,
+    types::{ClusterId, Revision},
+};
 use std::{fs, path::Path};
 
 /// This file exists while the data of a restore is incomplete. The member has not run with that data.
@@ -25,58 +25,55 @@ pub struct Request<'a> {
     pub location: &'a Path,
     /// The other flags.
     pub settings: &'a BackupSettings,
-    /// Has no data.
+    /// Must not be written before [`Self::make_room`].
     pub directory: &'a DataDir,
     /// The cluster that the flags describe.
     pub founding: &'a Founding,
     /// The cluster of the founders that have started already.
     pub running: Option<ClusterId>,
+    /// The revision of the damaged data that the backup replaces.
+    replaces: Option<Revision>,
 }
 
-/// Asks the other founders for their cluster. Fails unless it waits for the first start of this member.
-pub(super) async fn running_cluster(founding: &Founding, tls: &PeerTls) -> Result<Option<ClusterId>> {
-    let others = founding.members.iter().filter(|(member, _)| *member != founding.member);
-    let urls: Vec<Vec<Url>> = others.filter_map(|(_, urls)| Url::list(urls).ok()).collect();
-    let mut running = None;
-    let mut doubt = None;
-    for reply in join_all(urls.iter().map(|urls| transport::request_members(urls, tls))).await {
-        if let Ok(ClusterReply::Members(found)) = reply {
-            ensure!(
-                found.members.iter().any(|known| known.member == founding.member && !known.has_started),
-                "cluster {} still runs, and --restore-from never replaces it: replace this member with \
-                 --auto-join or `quorate member add`, or stop all members and move their data away",
-                found.cluster
-            );
-            running = Some(found.cluster);
-        } else if let Ok(ClusterReply::Unknown(reason)) = reply {
-            doubt = Some(reason);
+impl Request<'_> {
+    /// Empties the data directory for a backup of this revision. A restore that fails earlier changes nothing.
+    ///
+    /// # Errors
+    /// The present data is newer, or the disk fails.
+    pub fn make_room(&self, revision: Revision) -> Result<()> {
+        let directory = self.directory;
+        if let Some(kept) = self.replaces {
+            check_restored(kept, revision)?;
+            aside::move_all(directory)?;
         }
+        // An interrupted first start may have left segments without a complete write.
+        wal::list(directory.wal())?.move_aside(directory.wal())?;
+        owner::record(directory.root(), self.founding.member)?;
+        let marker = directory.root().join(MARKER);
+        Ok(durable::replace(&marker, &[]).map_err(failed("create", &marker))?)
     }
-    if let (None, Some(reason)) = (running, doubt) {
-        bail!(
-            "another member still runs ({reason}), and --restore-from never replaces a cluster: \
-             start this member again later, or stop that one"
-        );
-    }
-    Ok(running)
 }
 
-pub(super) fn run(request: &Request<'_>, restore: Restore) -> Result<()> {
-    // The other founders have started without the backup.
-    if request.running == Some(request.founding.cluster) {
-        return Ok(());
-    }
-    let marker = request.directory.root().join(MARKER);
-    let from = request.location.display();
+/// `running` and `replaces` are those of [`quorate_core::cluster::start::Way::Restore`].
+pub(super) fn run(
+    settings: &BackupSettings,
+    directory: &DataDir,
+    founding: &Founding,
+    running: Option<ClusterId>,
+    replaces: Option<Revision>,
+    restore: Restore,
+) -> Result<()> {
+    let location = Path::new(settings.restore_from.as_deref().unwrap_or_default());
+    let request = &Request { location, settings, directory, founding, running, replaces };
+    let from = location.display();
     tracing::info!(target: "quorate", %from, "restoring the backup (--restore-from)");
-    durable::replace(&marker, &[]).map_err(failed("create", &marker))?;
     let restored = restore(request).inspect_err(|_| drop(discard_unfinished(request.directory)));
     let (revision, warnings) = restored.with_context(|| format!("cannot restore {from} (--restore-from)"))?;
     for warning in warnings {
         tracing::warn!(target: "quorate", %from, "{warning}");
     }
     tracing::info!(target: "quorate", %from, revision = revision.0, "restored the backup");
-    delete(&marker)
+    delete(&directory.root().join(MARKER))
 }
 
 /// Deletes the files of an interrupted restore.

@@ -2,7 +2,9 @@
 
 use super::own_backup::{BackupMetrics, Supervisor};
 use super::{
-    Sockets, Tls, applicant, banner, first_users, force, log_removed, new_lineage, outdated, peers,
+    Sockets, Tls, applicant, banner,
+    getting_ready::GettingReady,
+    log_removed, outdated, peers,
     recover::RecoveredMember,
     service_manager::ServiceManager,
     settings,
@@ -23,7 +25,7 @@ use crate::{
             readiness::Readiness,
         },
         tls::{Acceptor, expiry},
-        transport::Transport,
+        transport::{PeerTls, Transport},
     },
     random,
     storage::{data_dir::DataDir, owner, space, state::Persister, wal::Wal},
@@ -41,21 +43,20 @@ use prometheus_client::{
 };
 use quorate_config::{Config, FeatureGates};
 use quorate_core::{
-    cluster::admission::OwnLog,
-    command::{Command, MemberAttributes},
+    cluster::{
+        admission::OwnLog,
+        start::{self, Duties, Task},
+    },
+    command::MemberAttributes,
     member::{self, Body, LogInput, StateInput},
-    types::timeline::Timeline,
 };
 use quorate_web::{
-    FindSync, LogControl, Observations, SpanSource, TOKEN_KEY_BYTES,
-    backend::{Backend, Consistency, Context},
+    FindSync, LogControl, Observations, SpanSource,
+    backend::{Backend, Context},
     keep_samples,
 };
 use std::{
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::{Duration, Instant},
 };
 use tokio::{
@@ -66,16 +67,14 @@ use tokio::{
 /// Time for the election of a new leader after SIGTERM: twice as long as it should take, to allow for slow
 /// machines.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(700);
+/// The election and the open requests at a stop also get the time of this many syncs, each as long as this member's latest ...
+const ROUND_SYNCS: u32 = 4;
+/// ... but not longer than this, so that a stalled disk does not hold up a stop.
+const SYNC_TIME_MAX: Duration = Duration::from_secs(2);
 /// Time for open requests to finish after the new leader is elected.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(400);
 /// Time that this member stays after the transfer, because the new leader may still need its vote.
 const LINGER: Duration = Duration::from_millis(50);
-/// Pause between two attempts to publish the name of this member.
-const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
-/// Interval at which a member repeats the hash of its imported content, while no quorum agrees.
-const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// A proposal is lost if it is forwarded before the connection to the leader is open.
-const PROPOSAL_LIMIT: Duration = Duration::from_secs(1);
 /// A member that is not ready after this time serves the console for diagnosis.
 const DIAGNOSIS_AFTER: Duration = Duration::from_secs(2);
 
@@ -96,7 +95,7 @@ pub(super) async fn serve(
     let mut may_rejoin = config.auto_join && !recovered.founded;
     // A learner that an operator has added stays a learner.
     let graduates = config.auto_join && owner::applicant(directory.root())? == Some(own);
-    let member = RunningMember::start(config, directory, recovered, tls)?;
+    let member = RunningMember::start(config, directory, recovered, tls, graduates)?;
     member.serve_peers(sockets.peers)?;
     // Health checks are served before clients, so that operators can see why a starting member is not ready.
     member.serve_probes(sockets.probes)?;
@@ -107,35 +106,30 @@ pub(super) async fn serve(
     let addresses: Vec<String> =
         sockets.clients.iter().chain(&sockets.http_clients).flat_map(Endpoint::urls).collect();
     let (ready, readiness) = watch::channel(false);
+    // The backup connects before the clients, because they may have to wait for its verdict.
+    let (open, is_open) = watch::channel(false);
     let mut server = None;
     let announce = async {
-        member.compare_import().await;
-        member.announce().await;
-        if let Some(file) = &member.config.users_file {
-            first_users::create(&member.backend, file, member.config.bcrypt_cost).await?;
-        }
-        member.backup_metrics.note_lineage(member.backend.current().lineage());
-        may_rejoin = false;
-        force::spend(&member.config, &member.directory)?;
-        member.context.server_context.observations().mark_current();
-        actix_rt::spawn(peers::confirm_log(member.backend.clone(), Arc::clone(&member.own_log)));
-        if graduates {
+        let before = |task: &Task| match task {
+            Task::ConfirmLog => may_rejoin = false,
             // The vote may have to wait for the next member, which an operator starts only after this one.
-            member.service_manager.notify("READY=1");
-            // A learner rejects most requests, so clients must not choose this member yet.
-            applicant::graduate(&member.config, &member.backend, &member.context.server_context, own).await;
-        }
+            Task::Graduate => member.service_manager.notify("READY=1"),
+            Task::CheckBackup => drop(open.send_replace(true)),
+            _ => {}
+        };
+        member.getting_ready().run(before).await?;
         ready.send_replace(true);
+        open.send_replace(true);
         anyhow::Ok(())
     };
     let listen = async {
-        let mut announced = readiness.clone();
+        let mut opened = is_open.clone();
         tokio::select! {
-            _ = announced.wait_for(|ready| *ready) => {}
+            _ = opened.wait_for(|is_open| *is_open) => {}
             () = member.until_diagnosis(graduates) => {}
         }
-        server =
-            Some(member.serve_clients(sockets.clients, sockets.http_clients, &Readiness(Some(readiness)))?);
+        let [readiness, for_backup] = [readiness, is_open].map(|gate| Readiness(Some(gate)));
+        server = Some(member.serve_clients(sockets.clients, sockets.http_clients, &readiness, for_backup)?);
         anyhow::Ok(())
     };
     let early_stop = tokio::select! {
@@ -143,7 +137,7 @@ pub(super) async fn serve(
         reason = signals.next() => Some(reason),
     };
     // This closes the connections that are still held back, so that an early stop does not wait for them.
-    drop(ready);
+    drop((ready, open));
     let reason = match early_stop {
         Some(StopReason::Removed) if may_rejoin => applicant::start_again(own),
         Some(reason) => reason,
@@ -177,6 +171,8 @@ struct RunningMember {
     /// Requests of this process itself.
     backend: MemberHandle,
     client_tls: Option<Acceptor>,
+    peer_tls: PeerTls,
+    readiness: Arc<Mutex<start::Readiness>>,
     transport: Transport,
     /// The thread of the log half, which also reads from peers.
     log_thread: Arbiter,
@@ -188,13 +184,20 @@ struct RunningMember {
     audit: Option<AuditFile>,
     backup_metrics: BackupMetrics,
     spans: Option<Spans>,
+    slow_syncs: Arc<SlowSyncs>,
     service_manager: ServiceManager,
     /// Ends the gRPC servers.
     stop: watch::Sender<bool>,
 }
 
 impl RunningMember {
-    fn start(config: Config, directory: DataDir, recovered: RecoveredMember, tls: Tls) -> Result<Self> {
+    fn start(
+        config: Config,
+        directory: DataDir,
+        recovered: RecoveredMember,
+        tls: Tls,
+        graduates: bool,
+    ) -> Result<Self> {
         let RecoveredMember { identity, incarnation, announced, log, store, mut machine, bootstrap, .. } =
             recovered;
         let (log_queue, log_inputs) = mpsc::unbounded_channel();
@@ -260,8 +263,16 @@ impl RunningMember {
         let fresh = Arc::new(AtomicBool::new(log.holds_only_bootstrap()));
         let own_log =
             Arc::new(Mutex::new(OwnLog::new(identity.member, log.planner.end(), Clock.now().monotonic)));
-        let process = u64::from_le_bytes(random());
-        let peers = peers::settings(&config, &context, &fresh, &own_log, announced, tls.peers, process);
+        let client_urls = config.advertise_client_urls.iter().map(ToString::to_string).collect();
+        let attributes = MemberAttributes { member: identity.member, name: config.name.clone(), client_urls };
+        let duties = Duties {
+            creates_users: config.users_file.is_some(),
+            graduates,
+            checks_backup: config.backup.backup_to.is_some() && announced.lineage.is_some(),
+        };
+        let readiness = Arc::new(Mutex::new(start::Readiness::new(attributes, duties)));
+        let peers =
+            peers::settings(&config, &context, &fresh, &own_log, &readiness, announced, tls.peers.clone());
         let transport = Transport::new(peers);
         context.server_context.reach_members(peers::ask_member(transport.clone()));
         let (log_half, state_half) = member::open(
@@ -305,6 +316,8 @@ impl RunningMember {
             context,
             backend,
             client_tls: tls.clients,
+            peer_tls: tls.peers,
+            readiness,
             transport,
             log_thread,
             log_actor,
@@ -313,6 +326,7 @@ impl RunningMember {
             audit,
             backup_metrics,
             spans,
+            slow_syncs,
             service_manager: ServiceManager::of_process(),
             stop,
         })
@@ -344,96 +358,19 @@ impl RunningMember {
         Ok(())
     }
 
-    /// If the state is from files, returns once a quorum has reported the same content. If a quorum has other
-    /// content, the state half ends the process.
-    async fn compare_import(&self) {
-        let member = self.context.shared.member.member;
-        let mut proposed = Instant::now();
-        let mut warned = Vec::new();
-        while let Some(check) = self.backend.current().import_check().cloned() {
-            let differing: Vec<String> = check.differing().map(|other| other.to_string()).collect();
-            if differing != warned {
-                tracing::warn!(
-                    target: "quorate", members = differing.join(","),
-                    "these members have started from other data than this one; clients are served once a \
-                     majority has the same data. Start the other members, or restore all from one snapshot"
-                );
-                warned = differing;
-            }
-            if !check.has_reported(member) || proposed.elapsed() >= REPORT_INTERVAL {
-                let token_key: [u8; TOKEN_KEY_BYTES] = random();
-                let command = check.next_command(member, token_key.to_vec().into());
-                proposed = Instant::now();
-                if self
-                    .backend
-                    .propose(
-                        command,
-                        Context::internal(Some(proposed + PROPOSAL_LIMIT)),
-                        &mut Timeline::default(),
-                    )
-                    .await
-                    .is_ok()
-                {
-                    continue;
-                }
-            }
-            sleep(PUBLISH_PAUSE).await;
+    fn getting_ready(&self) -> GettingReady<'_> {
+        GettingReady {
+            config: &self.config,
+            directory: &self.directory,
+            backend: &self.backend,
+            shared: &self.context.shared,
+            server: &self.context.server_context,
+            peer_tls: &self.peer_tls,
+            fresh: &self.fresh,
+            own_log: &self.own_log,
+            backup: &self.backup_metrics,
+            readiness: &self.readiness,
         }
-    }
-
-    /// Publishes the name and the client URLs of this member, and returns once this member has applied them.
-    /// A new cluster draws its lineage first.
-    async fn announce(&self) {
-        let member = self.context.shared.member.member;
-        let client_urls: Vec<String> =
-            self.config.advertise_client_urls.iter().map(ToString::to_string).collect();
-        let attributes = MemberAttributes { member, name: self.config.name.clone(), client_urls };
-        let is_known = || {
-            let view = self.backend.current();
-            view.lineage().id.is_some()
-                && view.members().iter().any(|known| {
-                    known.id == member
-                        && known.name == attributes.name
-                        && known.client_urls == attributes.client_urls
-                })
-        };
-        // First a linearizable read, for two reasons. The log may hold an earlier announcement that is not
-        // applied yet. And after the read, this member serves no state older than the state that it served
-        // before its restart.
-        let mut is_current = false;
-        // While a lost state is replaced, every attempt fails for the same reason.
-        let mut logged = None;
-        while !(is_current && is_known()) {
-            let context = Context::internal(None);
-            let mut timeline = Timeline::default();
-            let outcome = if is_current {
-                let draw = self.backend.current().lineage().draw(new_lineage());
-                let command = draw.unwrap_or_else(|| Command::Publish(attributes.clone()));
-                self.backend.propose(command, context, &mut timeline).await.map(drop)
-            } else {
-                self.backend.view(Consistency::Linearizable, context, &mut timeline).await.map(drop)
-            };
-            match outcome {
-                // The cluster rejects a member that has a name but starts without data. So a new member
-                // publishes its name only after its log durably holds entries from the leader.
-                Ok(()) if self.fresh.load(Ordering::Relaxed) => sleep(PUBLISH_PAUSE).await,
-                Ok(()) => is_current = true,
-                Err(rejection) => {
-                    if logged.as_ref() != Some(&rejection) {
-                        tracing::info!(
-                            target: "quorate", error = ?rejection,
-                            "cannot publish the name and client URLs of this member yet; trying again"
-                        );
-                        logged = Some(rejection);
-                    }
-                    sleep(PUBLISH_PAUSE).await;
-                }
-            }
-        }
-        tracing::info!(
-            target: "quorate", member_id = %member, name = self.config.name,
-            "published local member to cluster through raft"
-        );
     }
 
     /// Returns when the console may be served although this member is not ready. A new or lost state has no
@@ -465,6 +402,7 @@ impl RunningMember {
         clients: Vec<Endpoint>,
         http_clients: Vec<Endpoint>,
         readiness: &Readiness,
+        for_backup: Readiness,
     ) -> Result<ServerHandle> {
         clients
             .iter()
@@ -488,7 +426,7 @@ impl RunningMember {
             shared: Arc::clone(&self.context.shared),
             metrics: self.backup_metrics.clone(),
         };
-        let clients = clients.chain(backup.start(readiness.clone()));
+        let clients = clients.chain(backup.start(for_backup));
         let workers = self.config.workers;
         let connections = Descriptors::of_process()
             .without_workers(workers)
@@ -525,7 +463,7 @@ impl RunningMember {
         let _ = self.stop.send(true);
         // After the timeout, streams without an end, such as watches, are cut.
         if let Some(server) = server {
-            let _ = timeout(DRAIN_TIMEOUT, server.stop(true)).await;
+            let _ = timeout(self.with_syncs(DRAIN_TIMEOUT), server.stop(true)).await;
         }
         if let Some(spans) = self.spans {
             spans.end().await;
@@ -540,10 +478,14 @@ impl RunningMember {
         crate::exit(0)
     }
 
+    fn with_syncs(&self, time: Duration) -> Duration {
+        time + ROUND_SYNCS * self.slow_syncs.latest().min(SYNC_TIME_MAX)
+    }
+
     /// A leader that stops has another member elected first, so that clients wait for no election timeout.
     async fn transfer_leadership(&self) {
         let raft = self.backend.status().raft;
-        let context = Context::internal(Some(Instant::now() + HAND_OVER_TIMEOUT));
+        let context = Context::internal(Some(Instant::now() + self.with_syncs(HAND_OVER_TIMEOUT)));
         match self.backend.request(Body::HandOver, context).await {
             Ok(_) if raft.leader == Some(raft.member) => sleep(LINGER).await,
             Ok(_) => {}

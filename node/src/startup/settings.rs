@@ -127,6 +127,7 @@ pub(super) fn server_context(
         gateway: config.gateway,
         console: config.console,
         auto_join: config.auto_join,
+        leader_priority: config.leader_priority,
         v2: config.v2,
         slow_request: config.slow_request,
         slow_apply: config.slow_apply,
@@ -142,6 +143,8 @@ pub(super) fn server_context(
         streams: config.memory.of(STREAMS) / STREAM_BYTES,
         commit: quorate_config::release::commit().into(),
         flags: config.public_flags.clone(),
+        arguments: config.public_arguments.clone(),
+        is_encrypted: config.encryption_key_file.is_some(),
         ..Options::default()
     };
     ServerContext::with_logs(options, metrics, audit, observations)

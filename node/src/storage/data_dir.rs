@@ -57,20 +57,29 @@ impl DataDir {
     pub fn open(root: &Path, wal: Option<&Path>) -> Result<Self> {
         make(root)?;
         reject_etcd(root, wal)?;
-        // Launchers of etcd take a missing `snap` for lost data.
-        make(&root.join("member/snap"))?;
+        make(&root.join("member"))?;
+        // Launchers of etcd take a missing `snap` for lost data. A later sync of `member` covers its name.
+        make_with(&root.join("member/snap"), &mut |_| Ok(()))?;
         let lock = lock(root)?;
         warn_of_open_permissions(root);
         // The layout is that of etcd, so that tools and habits of operators remain valid.
         let wal = wal.map_or_else(|| root.join("member/wal"), Path::to_path_buf);
-        make(&wal)?;
+        let mut parents = BTreeSet::new();
+        let mut sync_later = |parent: &Path| {
+            parents.insert(parent.to_owned());
+            Ok(())
+        };
+        make_with(&wal, &mut sync_later)?;
         let wal_lock = lock_wal(&wal, FlockArg::LockExclusiveNonblock)?;
         restrict_permissions(&wal);
         let opened =
             Self { root: root.into(), wal, data_key: None, _locks: [Some(lock), wal_lock], copy: None };
         let states = opened.states();
         if states.numbers().map_err(failed("read", root))?.is_empty() {
-            make(&states.path(StateNumber(0)))?;
+            make_with(&states.path(StateNumber(0)), &mut sync_later)?;
+        }
+        for parent in parents {
+            durable::sync_directory(&parent).map_err(failed("sync", &parent))?;
         }
         Ok(opened)
     }

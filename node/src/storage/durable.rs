@@ -6,8 +6,12 @@
 use std::{
     fs::{self, File},
     io::{self, Write as _},
-    path::Path,
+    path::{Path, PathBuf},
+    thread,
 };
+
+/// Syncs that [`sync_together`] runs at once. Each takes a thread and a file descriptor.
+const SYNCS_AT_ONCE: usize = 10;
 
 /// Replaces a file. After a crash, the file has either its old or its new content.
 ///
@@ -47,6 +51,32 @@ pub fn sync_name(path: &Path) -> io::Result<()> {
 /// The disk fails.
 pub fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
+}
+
+/// Syncs files and directories in no particular order. A disk serves concurrent syncs in about the time of one.
+///
+/// # Errors
+/// The disk fails, or a thread cannot be started.
+pub fn sync_together(paths: &[PathBuf]) -> io::Result<()> {
+    paths.chunks(SYNCS_AT_ONCE).try_for_each(|paths| {
+        together(paths.iter().map(|path| move || File::open(path)?.sync_all()), || Ok(()))
+    })
+}
+
+/// Runs each of `others` on a thread of its own, and `own` on this one.
+pub(super) fn together<T, E: From<io::Error> + Send>(
+    others: impl IntoIterator<Item = impl FnOnce() -> Result<(), E> + Send>,
+    own: impl FnOnce() -> Result<T, E>,
+) -> Result<T, E> {
+    thread::scope(|scope| {
+        let start = |work| thread::Builder::new().name("sync".into()).spawn_scoped(scope, work);
+        let threads = others.into_iter().map(start).collect::<io::Result<Vec<_>>>()?;
+        let result = own();
+        for thread in threads {
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        }
+        result
+    })
 }
 
 /// The directory that has the name of a file or directory.

@@ -5,11 +5,14 @@
 //! only appended to, so fjall writes each of their rows into one file and never merges it. Space is freed by
 //! deleting whole files: the [`cleaner`] first copies the rows that are still needed into the keyspace `parts`.
 
+mod backlog;
 mod cleaner;
+mod creation;
 mod defragmentation;
 mod engine;
 mod filler;
 mod journal;
+mod journal_end;
 mod mark;
 mod mending;
 mod metrics;
@@ -24,6 +27,8 @@ mod task;
 mod tests;
 mod writer;
 
+pub(crate) use backlog::HELD_WRITE_BYTES;
+pub use backlog::unpersisted_bytes;
 pub(crate) use defragmentation::{Defragmented, Unfinished};
 pub use mark::is_damaged as has_damaged_mark;
 pub use metrics::StoreMetrics;
@@ -62,7 +67,8 @@ use std::{
 };
 use tables::Unchecked;
 
-/// Each memtable becomes a file, which fjall syncs as a whole. The log waits for the disk meanwhile.
+/// Each memtable becomes a file, which fjall syncs as a whole. The log waits for the disk meanwhile. The last batch
+/// may exceed this size.
 const MEMTABLE_BYTES_MAX: u64 = 8 << 20;
 /// Writes wait while a keyspace has this many full memtables. fjall's own limit is higher, and does not count
 /// the growth of a full memtable while its thread is busy.
@@ -116,6 +122,12 @@ impl From<fjall::Error> for StateError {
     }
 }
 
+impl From<io::Error> for StateError {
+    fn from(error: io::Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
 impl From<StateError> for ReadFailed {
     fn from(error: StateError) -> Self {
         match error {
@@ -152,33 +164,53 @@ struct Keyspaces {
 /// fjall numbers its keyspaces, and names their directories by these numbers. These hold the values.
 const VALUE_KEYSPACES: [u64; 2] = [3, 4];
 
-impl Keyspaces {
-    fn open(database: &Database, memory: MemoryBudget, data_key: FileKey) -> Result<Self, StateError> {
-        let merged = || {
-            KeyspaceCreateOptions::default()
-                .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
-        };
-        // The index knows which rows exist, so these need no filter, and nothing of a file stays in memory but
-        // the top of its own index.
-        let appended = || {
-            KeyspaceCreateOptions::default()
+/// Their names and the memory for their memtables, in the order of their numbers.
+const KEYSPACES: [(&str, Share, Kind); 4] = [
+    ("meta", MEMTABLE, Kind::Merged),
+    ("index-log", MEMTABLE, Kind::Appended),
+    ("revisions", VALUE_MEMTABLE, Kind::Appended),
+    ("parts", VALUE_MEMTABLE, Kind::Appended),
+];
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Merged,
+    Appended,
+}
+
+impl Kind {
+    fn options(self) -> KeyspaceCreateOptions {
+        let options = KeyspaceCreateOptions::default();
+        match self {
+            Self::Merged => {
+                options.compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
+            }
+            // The index knows which rows exist, so these need no filter, and nothing of a file stays in memory but
+            // the top of its own index.
+            Self::Appended => options
                 .compaction_strategy(engine::never_merged())
                 .data_block_compression_policy(CompressionPolicy::disabled())
                 .filter_policy(FilterPolicy::disabled())
                 .index_block_partitioning_policy(PartitioningPolicy::all(true))
-                .index_block_pinning_policy(PinningPolicy::disabled())
+                .index_block_pinning_policy(PinningPolicy::disabled()),
+        }
+    }
+}
+
+impl Keyspaces {
+    /// Creates those that are missing. The checks of the caller show whether they had rows.
+    fn open(database: &Database, memory: MemoryBudget, data_key: FileKey) -> Result<Self, StateError> {
+        let is_complete = database.keyspace_count() == KEYSPACES.len();
+        let open = |at: usize| {
+            let (name, share, kind) = KEYSPACES[at];
+            open_keyspace(database, name, memtable_bytes(memory, share), kind.options())
         };
-        let open =
-            |name, share, options| open_keyspace(database, name, memtable_bytes(memory, share), options);
-        let keyspaces = Self {
-            meta: open("meta", MEMTABLE, merged())?,
-            index_log: open("index-log", MEMTABLE, appended())?,
-            revisions: open("revisions", VALUE_MEMTABLE, appended())?,
-            parts: open("parts", VALUE_MEMTABLE, appended())?,
-            data_key,
-        };
-        // fjall syncs the content of a keyspace's directory, but not its entry in the parent directory.
-        sync_name(Inside(&keyspaces.parts).path())?;
+        let keyspaces =
+            Self { meta: open(0)?, index_log: open(1)?, revisions: open(2)?, parts: open(3)?, data_key };
+        if !is_complete {
+            // fjall syncs the content of a keyspace's directory, but not its entry in the parent directory.
+            sync_name(Inside(&keyspaces.parts).path())?;
+        }
         Ok(keyspaces)
     }
 
@@ -243,16 +275,16 @@ fn open_keyspace(
 ) -> fjall::Result<Keyspace> {
     let found =
         database.list_keyspace_names().into_iter().find(|found| found.split('/').next() == Some(name));
-    let name = match found {
-        Some(found) => found.to_string(),
-        None if memtable_bytes < MEMTABLE_BYTES_MAX => format!("{name}/{memtable_bytes}"),
-        None => name.to_owned(),
-    };
+    let name = found.map_or_else(|| keyspace_name(name, memtable_bytes), |found| found.to_string());
     database.keyspace(&name, || options.max_memtable_size(memtable_bytes))
 }
 
-/// The size of memtables with which a keyspace was created. fjall does not tell it, so it is part of the name,
-/// unless it is the largest.
+/// fjall does not tell the size of a keyspace's memtables, so it is part of the name, unless it is the largest.
+fn keyspace_name(name: &str, memtable_bytes: u64) -> String {
+    if memtable_bytes < MEMTABLE_BYTES_MAX { format!("{name}/{memtable_bytes}") } else { name.to_owned() }
+}
+
+/// See [`keyspace_name`].
 fn created_memtable_bytes(keyspace: &Keyspace) -> u64 {
     keyspace.name().split_once('/').and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or(MEMTABLE_BYTES_MAX)
 }
@@ -353,6 +385,12 @@ impl StateStore {
         }
         if found.as_deref() == Some(FORMAT) {
             create_lock_file(path)?;
+            if marks.mark().number == 0 {
+                // The file of the mark is new, or the process that created the store has ended before its syncs.
+                let names = [path.to_owned(), path.join("keyspaces"), path.join("version")];
+                let names: Vec<_> = names.into_iter().filter(|name| name.exists()).collect();
+                durable::sync_together(&names).map_err(failed("sync", path))?;
+            }
             let checked_bytes =
                 if is_suspect || workers == NO_WORKERS { u64::MAX } else { CHECKED_AT_START_BYTES };
             (unchecked, damaged) = tables::check_at_start(path, checked_bytes)?;
@@ -368,7 +406,8 @@ impl StateStore {
             journal::write_again(path, &marks.mark())
                 .map_err(failed("rewrite the newest journal in", path))?;
         }
-        let database = match open_database(path, memory, workers) {
+        let created = if found.is_none() { creation::create(path, memory) } else { Ok(()) };
+        let database = match created.and_then(|()| open_database(path, memory, workers)) {
             Ok(database) => database,
             Err(error) if is_interrupted_creation(version(path)?.as_deref(), &error) => {
                 return Self::replace_lost(
@@ -451,7 +490,13 @@ impl StateStore {
     /// Syncs all written data, and moves the sync mark, so that later damage to this data is detected.
     fn sync(&mut self) -> Result<(), StateError> {
         self.database.persist(PersistMode::SyncAll)?;
-        self.mark_synced()
+        let last = self.marks.mark();
+        self.mark_synced()?;
+        // The log is released after two syncs, because then both slots of the mark cover its entries.
+        if self.marks.mark() == last {
+            self.marks.set(last).map_err(failed("write the sync mark in", &self.path))?;
+        }
+        Ok(())
     }
 
     /// Describes an error after which the store cannot continue, for the operator.
@@ -471,7 +516,7 @@ impl StateStore {
             lists: self.keyspaces.list_numbers(),
             ..last
         };
-        if mark == last {
+        if mark == last && mark.number > 0 {
             return Ok(());
         }
         self.marks.set(mark).map_err(failed("write the sync mark in", &self.path))
@@ -584,7 +629,7 @@ fn version(path: &Path) -> Result<Option<Vec<u8>>, StateError> {
     }
 }
 
-/// Whether the first start was interrupted while it created the store. fjall writes its version file last, so
+/// Whether the first start was interrupted while it created the store. The version file is written last, so
 /// a store without a complete version file never contained data.
 fn is_interrupted_creation(version: Option<&[u8]>, error: &fjall::Error) -> bool {
     match (error, version) {

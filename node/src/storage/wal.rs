@@ -39,8 +39,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Maximum number of writes that are taken from the queue at once.
-const WRITES_PER_BATCH: usize = 64;
+/// Maximum number of writes that are taken from the queue at once. `core` hands over no more than this, so on a slow
+/// disk a write waits only for the running sync and its own.
+const WRITES_PER_BATCH: usize = 128;
 /// Maximum number of queued writes. Above this, callers block.
 pub const QUEUED_WRITES: usize = 1_024;
 /// Adjacent writes are merged up to this size, below which a copy is cheaper than a system call.
@@ -175,6 +176,22 @@ pub struct Listing {
 pub fn has_segments(directory: &Path) -> bool {
     let files = fs::read_dir(directory).into_iter().flatten().flatten();
     files.filter_map(|file| file.file_name().into_string().ok()).any(|name| parse_name(&name).is_some())
+}
+
+/// Whether a file of this segment or of an earlier one may be left, even if it is being deleted. Files are deleted in
+/// the order in which they have left the log.
+#[must_use]
+pub(crate) fn has_files_through(directory: &Path, segment: SegmentId) -> bool {
+    let is_released = |path: &PathBuf| {
+        let stem = path.file_name().and_then(|name| name.to_str()?.strip_suffix(deleter::RELEASED));
+        stem.and_then(|stem| parse_name(&format!("{stem}wal"))).is_some_and(|id| id <= segment)
+    };
+    // A listing can miss a file while it is renamed, but that happens to each file only once.
+    (0..2).any(|_| {
+        list(directory).ok().is_none_or(|found| {
+            found.segments.iter().any(|(id, _)| *id <= segment) || found.unfinished.iter().any(is_released)
+        })
+    })
 }
 
 /// Lists the directory without changing it.
@@ -359,6 +376,11 @@ impl Wal {
         }
         buffer.truncate(filled);
         Ok(buffer.into())
+    }
+
+    #[must_use]
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
     }
 
     #[must_use]

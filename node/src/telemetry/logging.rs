@@ -76,7 +76,9 @@ type SetFilter = Box<dyn Fn(Level) -> Result<(), reload::Error> + Send + Sync>;
 /// Libraries log warnings and errors only.
 fn filter_of(level: Level) -> Targets {
     let level = LevelFilter::from_level(level);
-    Targets::new().with_default(level.min(Level::WARN.into())).with_target("quorate", level)
+    let targets = Targets::new().with_default(level.min(Level::WARN.into())).with_target("quorate", level);
+    // The resolver would repeat its warnings about the files in /etc for each lookup.
+    targets.with_target("hickory", LevelFilter::OFF)
 }
 
 /// The log level of the process, as in `--log-level`.

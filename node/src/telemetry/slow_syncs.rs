@@ -4,7 +4,10 @@ use quorate_core::types::Monotonic;
 use quorate_web::FindSync;
 use std::{
     collections::VecDeque,
-    sync::{Mutex, PoisonError},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -22,6 +25,7 @@ pub struct SlowSyncs {
     /// Whether fast syncs are remembered, too, for the spans of requests. A span ends soon after its sync, so
     /// a short history is enough.
     remembers_all: bool,
+    latest_ms: AtomicU64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +42,7 @@ impl SlowSyncs {
 
     /// `now` is only called for a slow sync.
     pub fn add(&self, took: Duration, now: impl FnOnce() -> Monotonic) {
+        self.latest_ms.store(u64::try_from(took.as_millis()).unwrap_or(u64::MAX), Relaxed);
         if took < SLOW_SYNC && !self.remembers_all {
             return;
         }
@@ -46,6 +51,12 @@ impl SlowSyncs {
             syncs.pop_front();
         }
         syncs.push_back(SlowSync { ended: now(), took });
+    }
+
+    /// The duration of the latest sync, also if it was fast.
+    #[must_use]
+    pub fn latest(&self) -> Duration {
+        Duration::from_millis(self.latest_ms.load(Relaxed))
     }
 
     /// The longest sync that ended or ran between these times, or zero if none was slow.

@@ -4,9 +4,9 @@
 //! No request waits for the collector. Spans that have ended wait in a queue; those that do not fit are
 //! dropped and counted.
 
-use crate::telemetry::TelemetryError;
+use crate::{full_text, net::resolver::tcp_connector, telemetry::TelemetryError};
 use opentelemetry::{Context, KeyValue, trace::TracerProvider as _};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
+use opentelemetry_otlp::{SpanExporter, WithExportConfig as _, WithTonicConfig as _};
 use opentelemetry_sdk::{
     Resource,
     error::OTelSdkResult,
@@ -19,6 +19,7 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::{sleep, timeout},
 };
+use tonic::transport::Endpoint;
 
 /// Spans that wait to be sent.
 pub(crate) const QUEUED_MAX: usize = 8_192;
@@ -46,12 +47,17 @@ impl Spans {
     /// # Errors
     /// The address is invalid.
     pub fn start(settings: &SpanSettings, registry: &mut Registry) -> Result<Self, TelemetryError> {
+        let invalid = |error: &(dyn std::error::Error + 'static)| {
+            TelemetryError::Exporter(settings.address.clone(), full_text(error))
+        };
+        let endpoint =
+            Endpoint::from_shared(format!("http://{}", settings.address)).map_err(|error| invalid(&error))?;
         let mut exporter = SpanExporter::builder()
             .with_tonic()
-            .with_endpoint(format!("http://{}", settings.address))
+            .with_channel(endpoint.timeout(SEND_TIMEOUT).connect_with_connector_lazy(tcp_connector()))
             .with_timeout(SEND_TIMEOUT)
             .build()
-            .map_err(|error| TelemetryError::Exporter(settings.address.clone(), error))?;
+            .map_err(|error| invalid(&error))?;
         let mut resource = Resource::builder().with_service_name(settings.service_name.clone());
         if !settings.instance_id.is_empty() {
             resource =

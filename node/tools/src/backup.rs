@@ -13,6 +13,7 @@
 
 mod admission;
 mod cluster;
+pub mod earlier;
 pub mod founding;
 pub mod history;
 mod keys;
@@ -36,7 +37,7 @@ use crate::{
     client::{Channel, Client},
     output::{Outcome, print_line, report},
 };
-use admission::Refused;
+use admission::{LacksV2, PlainCopy, Refused};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use metrics::{Progress, Task};
@@ -88,6 +89,9 @@ pub struct Options {
     /// Run as the child of a member
     #[arg(long, hide = true)]
     for_member: bool,
+    /// The member has seen a backup in the directory
+    #[arg(long, hide = true)]
+    had_backup: bool,
     /// The cluster ID that the flags of the member describe
     #[arg(long, hide = true, value_name = "ID", value_parser = cluster_id)]
     owner: Option<ClusterId>,
@@ -100,9 +104,15 @@ pub struct Options {
     /// Encrypt the backup with the first master key in this file, which has the format of a member's file
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
+    /// Save readable files even if the cluster encrypts its data
+    #[arg(long, conflicts_with = "encryption_key_file")]
+    unencrypted: bool,
     /// Save one snapshot, verify it, and exit
     #[arg(long)]
     once: bool,
+    /// Accept that the backup of etcd 3.4 or 3.5 lacks its v2 keys and v2 users
+    #[arg(long)]
+    without_v2: bool,
     /// Back up only the cluster with this ID, in hexadecimal. It is accepted beside the data of other clusters, unless
     /// one of them had the same ID
     #[arg(long, value_name = "ID", value_parser = cluster_id)]
@@ -142,6 +152,7 @@ struct Backup<'a> {
     folder: Cell<Option<Folder>>,
     /// The last watch has skipped a revision, so the next session begins with a snapshot.
     has_skipped: Cell<bool>,
+    is_stopping: Cell<bool>,
 }
 
 pub async fn run(client: &Client, options: Options) -> Outcome {
@@ -155,6 +166,9 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         .clone()
         .unwrap_or_else(|| if is_bucket { std::env::temp_dir() } else { options.to.clone() });
     let store = Store::open(&options.to, options.encryption_key_file.as_deref(), &work_dir)?;
+    if options.had_backup {
+        store.place.expect_backup();
+    }
     let histories = store.histories()?;
     if let Some(master) = options.check_master_key {
         let mut own = None;
@@ -182,13 +196,14 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         progress: RefCell::default(),
         folder: Cell::new(None),
         has_skipped: Cell::new(false),
+        is_stopping: Cell::new(false),
     };
     let outcome =
         if options.once { Box::pin(backup.save_once()).await } else { Box::pin(backup.run()).await };
     if let Err(error) = &outcome {
         backup.progress.borrow_mut().fail(Task::Snapshots, &format!("{error:#}"));
     }
-    backup.write_metrics();
+    backup.publish();
     outcome
 }
 
@@ -210,6 +225,7 @@ impl Backup<'_> {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
+            self.is_stopping.set(true);
             if timeout(STOP_LIMIT, self.saved_until(Clock.now().wall)).await.is_err() {
                 report("stopping, although the last changes of the cluster may not be saved");
             }
@@ -217,10 +233,7 @@ impl Backup<'_> {
         let publish = async {
             loop {
                 sleep(PAUSE).await;
-                // A member keeps the values of the previous child until this one knows better.
-                if !self.options.for_member || self.progress.borrow().is_admitted {
-                    self.write_metrics();
-                }
+                self.publish();
             }
         };
         tokio::select! {
@@ -232,7 +245,7 @@ impl Backup<'_> {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Tries the members in turn. Returns only if the child of a member is refused.
+    /// Tries the members in turn. Returns only if the child of a member is refused, or if a flag is missing.
     async fn run_sessions(&self) -> ExitCode {
         let mut pause = POLL;
         for (address, member) in self.client.members().iter().cycle() {
@@ -244,6 +257,10 @@ impl Backup<'_> {
             self.failed(Task::Changes, &format!("cannot follow the changes of {address}: {error:#}"));
             if let Some(Refused(refusal, _)) = error.downcast_ref().filter(|_| self.options.for_member) {
                 return ExitCode::from(if refusal.proves_newer_data() { SUPERSEDED } else { REFUSED });
+            }
+            // Later, an etcd that does not answer for a moment must not end the backup.
+            if error.is::<PlainCopy>() || error.is::<LacksV2>() && !self.progress.borrow().is_admitted {
+                return ExitCode::FAILURE;
             }
             pause = if self.progress.borrow().current > before {
                 POLL
@@ -272,7 +289,7 @@ impl Backup<'_> {
         };
         let mut saved = save(self.client.member(0)).await;
         for member in &self.client.members()[1..] {
-            if let Err(error) = &saved {
+            if let Some(error) = saved.as_ref().err().filter(|error| !error.is::<PlainCopy>()) {
                 report(format_args!("{error:#}; trying the next member"));
                 saved = save(member).await;
             }
@@ -321,7 +338,12 @@ impl Backup<'_> {
         }
     }
 
-    fn write_metrics(&self) {
+    /// Passes the progress to the member, or to the file for metrics.
+    fn publish(&self) {
+        // A member keeps the report of the previous child until this one knows better.
+        if self.options.for_member && self.progress.borrow().is_admitted {
+            serde_json::to_string(&self.progress.borrow().report()).iter().for_each(|line| say(line));
+        }
         let Some(path) = &self.options.metrics_file else { return };
         let written = self.progress.borrow().write(path);
         match written {

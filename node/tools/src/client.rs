@@ -158,7 +158,7 @@ impl Connection {
             return Ok(());
         }
         let domain = &self.discovery_srv;
-        let mut found = srv::look_up(&srv::CLIENTS, domain, &self.discovery_srv_name).await?;
+        let mut found = srv::look_up(&srv::CLIENTS, domain, &self.discovery_srv_name).await;
         if !self.insecure_discovery {
             let insecure = found.urls.extract_if(.., |url| url.starts_with("http://"));
             found.missing.extend(
@@ -194,7 +194,7 @@ impl Connection {
             keepalive_interval: self.keepalive_time.unwrap_or_default().max(KEEPALIVE),
             keepalive_timeout: limit(self.keepalive_timeout),
             flags: "--",
-            warn: |address, error, next_step| report(format!("{address}: {error}; {next_step}")),
+            warn: |warning| report(warning),
         }
     }
 }

@@ -9,7 +9,7 @@ mod keep;
 mod keys;
 mod lease;
 mod member;
-mod notation;
+pub mod notation;
 pub mod page;
 mod perf;
 pub mod program;

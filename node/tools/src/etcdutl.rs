@@ -72,7 +72,7 @@ enum Snapshot {
     /// Create the data directory of a new member from a snapshot
     Restore {
         #[command(flatten)]
-        options: restore::Options,
+        options: Box<restore::Options>,
         /// Ignored: Quorate does not map the file into memory
         #[arg(long, value_name = "BYTES")]
         initial_memory_map_size: Option<u64>,

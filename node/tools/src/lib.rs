@@ -38,7 +38,7 @@ use client::Connection;
 use command_line::{commands_first, help, plain_switches};
 use etcdctl::{page::Style, program::Program};
 use output::Outcome;
-use recipes::{barrier, elect, lock, message, queue, service};
+use recipes::{Group, Scoped, barrier, elect, guard, lock, message, queue, service};
 use std::{
     ffi::OsString,
     io::{self, IsTerminal as _},
@@ -60,22 +60,22 @@ enum ClientCommand {
     #[command(flatten)]
     Etcdctl(etcdctl::Command),
     /// Run a command while holding a distributed lock
-    Lock(lock::Options),
+    Lock(Scoped<lock::Options>),
     /// Run a command when elected leader, or print the current leader
-    Elect(elect::Options),
+    Elect(Scoped<elect::Options>),
     /// Push jobs to a queue, and take them in order
-    #[command(subcommand)]
-    Queue(queue::Request),
+    #[command(subcommand_required = true, arg_required_else_help = true)]
+    Queue(Scoped<Group<queue::Request>>),
     /// Register the address of a service, or list its addresses
-    #[command(subcommand)]
-    Service(service::Request),
+    #[command(subcommand_required = true, arg_required_else_help = true)]
+    Service(Scoped<Group<service::Request>>),
     /// Send a message to all subscribers of a topic
-    Publish(message::Publish),
+    Publish(Scoped<message::Publish>),
     /// Print the messages of a topic as they are published
-    Subscribe(message::Subscribe),
+    Subscribe(Scoped<message::Subscribe>),
     /// Make processes wait until a barrier is released
-    #[command(subcommand)]
-    Barrier(barrier::Request),
+    #[command(subcommand_required = true, arg_required_else_help = true)]
+    Barrier(Scoped<Group<barrier::Request>>),
     /// Save, inspect and restore snapshots of a member
     #[command(subcommand)]
     Snapshot(snapshot::Request),
@@ -121,6 +121,9 @@ pub fn command() -> clap::Command {
 /// the first argument, the name of the program, is `etcdctl`.
 #[must_use]
 pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
+    if arguments.first()? == guard::NAME {
+        return Some(guard::run());
+    }
     let has_name = Path::new(arguments.first()?).ends_with("etcdctl");
     let words = commands_first(&Program::command(), arguments, has_name);
     let names: Vec<&str> = words.iter().skip(1).map_while(|word| word.to_str()).collect();
@@ -186,13 +189,13 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
         ClientCommand::Etcdctl(command) => {
             etcdctl::run(connection, Style::from_arg_matches(innermost)?, command).await
         }
-        ClientCommand::Lock(options) => lock::run(&connection.client().await?, options).await,
-        ClientCommand::Elect(options) => elect::run(&connection.client().await?, options).await,
-        ClientCommand::Queue(request) => queue::run(&connection.client().await?, request).await,
-        ClientCommand::Service(request) => service::run(&connection.client().await?, request).await,
-        ClientCommand::Publish(request) => message::publish(&connection.client().await?, request).await,
-        ClientCommand::Subscribe(request) => message::subscribe(&connection.client().await?, request).await,
-        ClientCommand::Barrier(request) => barrier::run(&connection.client().await?, request).await,
+        ClientCommand::Lock(scoped) => scoped.run(connection, lock::run).await,
+        ClientCommand::Elect(scoped) => scoped.run(connection, elect::run).await,
+        ClientCommand::Queue(scoped) => scoped.run(connection, queue::run).await,
+        ClientCommand::Service(scoped) => scoped.run(connection, service::run).await,
+        ClientCommand::Publish(scoped) => scoped.run(connection, message::publish).await,
+        ClientCommand::Subscribe(scoped) => scoped.run(connection, message::subscribe).await,
+        ClientCommand::Barrier(scoped) => scoped.run(connection, barrier::run).await,
         ClientCommand::Top(options) => top::run(&connection.client().await?, options).await,
         ClientCommand::Backup(options) => Box::pin(backup::run(&connection.client().await?, options)).await,
         ClientCommand::Snapshot(request) => Box::pin(snapshot::run(&connection, request)).await,

@@ -6,7 +6,7 @@ mod rehearsal;
 use crate::{
     client::Connection,
     output::{Outcome, print_line},
-    snapshot::save::RELEASES,
+    snapshot::save::{RELEASES, quota_advice},
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
@@ -24,7 +24,7 @@ use std::{
         ffi::OsStrExt as _,
         fs::{MetadataExt as _, chroot},
     },
-    path::{Path, PathBuf},
+    path::{Path, PathBuf, absolute},
     process::ExitCode,
 };
 
@@ -51,6 +51,9 @@ pub struct Options {
     /// With --back: the file with the master keys, if the member ran with --encryption-key-file
     #[arg(long, value_name = "FILE", conflicts_with = "check")]
     encryption_key_file: Option<PathBuf>,
+    /// With --back: accept that the files of etcd are readable, although the member encrypts its data
+    #[arg(long, conflicts_with = "check")]
+    unencrypted: bool,
     /// With --back: accept that etcd lacks the v2 keys and v2 users
     #[arg(long, conflicts_with = "check")]
     without_v2: bool,
@@ -107,6 +110,10 @@ pub async fn run(connection: &Connection, flags: Options) -> Outcome {
 }
 
 fn go_back(root: &Path, flags: &Options) -> Outcome {
+    ensure!(
+        flags.encryption_key_file.is_none() || flags.unencrypted,
+        "the member encrypts its data, but etcd cannot: add --unencrypted to write readable files"
+    );
     keep_files_private();
     let way = WayBack {
         root,
@@ -124,7 +131,17 @@ fn go_back(root: &Path, flags: &Options) -> Outcome {
         ))?,
         None => print_line(format_args!("completed the interrupted return to etcd in {}", root.display()))?,
     }
-    print_line("run this command for the other members, too, and then start etcd with its earlier flags")?;
+    let mut directories = format!("--data-dir={}", absolute(root)?.display());
+    if let Some(wal) = &flags.wal_dir {
+        directories += &format!(" --wal-dir={}", absolute(wal)?.display());
+    }
+    print_line(format_args!(
+        "run this command for the other members, too, and then start etcd with {directories} and its other earlier flags"
+    ))?;
+    print_line(
+        "if you have copied the data of etcd for the switch, never start etcd on the original: it lacks all later writes",
+    )?;
+    quota_advice(way.database_bytes()?).map(print_line).transpose()?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -31,14 +31,14 @@ pub struct Source<'a> {
 pub type Progress<'a> = &'a dyn Fn(&'static str, usize);
 
 /// Does to the data directory of a stopped member what `--force-new-cluster` does at a start. Returns the
-/// ids of the new cluster and of its member; `None` if the member is alone already, and `bump_revision` is 0.
+/// ids of the new cluster and of its member; `None` if the member is alone already, and `bump_revision` asks for no bump.
 ///
 /// # Errors
 /// The member does not start with this data, or the disk fails. The text contains the next step.
 pub fn continue_alone(
     source: &Source<'_>,
     peer_urls: Option<Vec<String>>,
-    bump_revision: i64,
+    bump_revision: Option<i64>,
 ) -> Result<Option<Identity>> {
     keep_files_private();
     let mut directory = DataDir::open(source.root, source.wal)?;

@@ -52,5 +52,6 @@ fn read_unless(interrupt: u8) -> io::Result<Option<String>> {
 pub fn read() -> io::Result<String> {
     let mut line = String::new();
     io::stdin().lock().take(LINE_BYTES_MAX).read_line(&mut line)?;
-    Ok(line.trim_end_matches(['\n', '\r']).to_owned())
+    // The input may be a file with a byte order mark.
+    Ok(line.trim_start_matches('\u{feff}').trim_end_matches(['\n', '\r']).to_owned())
 }

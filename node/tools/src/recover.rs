@@ -25,10 +25,6 @@ use std::{
 };
 use survey::{Origin, Survey};
 
-/// The value of `--bump-revision` in the printed commands. No cluster writes this many revisions between the
-/// last write that a survivor has and the loss of the majority.
-const SUGGESTED_BUMP: i64 = 1_000_000_000;
-
 #[derive(Args, Debug)]
 #[command(
     after_help = "Exit code: 0 a member can continue or does, 1 it must not, 2 the command line is wrong."
@@ -48,11 +44,11 @@ pub struct Options {
     /// Continue although the choice is unsafe for this reason
     #[arg(long, value_name = "REASON", value_enum, value_delimiter = ',')]
     accept: Vec<Reason>,
-    /// Number to add to the revision, so that clients never see a revision twice with different content.
-    /// Marks all earlier revisions as compacted
-    #[arg(long, value_name = "REVISIONS", default_value_t = 0)]
+    /// Least number to add to the revision, so that clients never see a revision twice with different content. Marks
+    /// all earlier revisions as compacted. 0 keeps the history (default: 1000000000, or 0 if the member is alone already)
+    #[arg(long, value_name = "REVISIONS")]
     #[arg(value_parser = clap::value_parser!(i64).range(0..1 << 62))]
-    bump_revision: i64,
+    bump_revision: Option<i64>,
     /// New peer URLs of the member that continues, if it moves to another address
     #[arg(long, value_name = "URLS")]
     initial_advertise_peer_urls: Option<String>,

@@ -5,6 +5,7 @@
 
 mod format;
 pub(super) mod hashkv;
+mod prefix;
 pub(super) mod restore;
 pub mod save;
 mod spans;
@@ -35,6 +36,8 @@ pub enum Request {
     },
     /// Create the data directory of a new member from a snapshot
     Restore(restore::Options),
+    /// Write the keys of one prefix from a snapshot or a backup into a running cluster
+    RestorePrefix(prefix::Options),
 }
 
 #[derive(clap::Args, Clone, Copy, Debug)]
@@ -52,6 +55,7 @@ pub async fn run(connection: &Connection, request: Request) -> Outcome {
         Request::Hashkv { options, output } => hashkv::run(&options, output.write_out)?,
         // A restore blocks while it waits for the WAL thread, and the current thread must not block.
         Request::Restore(options) => tokio::task::spawn_blocking(move || restore::run(&options)).await??,
+        Request::RestorePrefix(options) => prefix::run(&connection.clone().client().await?, &options).await?,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -125,6 +125,13 @@ pub enum JoinRequest {
     Apply(Application),
     /// A sponsor with these URLs asks which applicant runs at the address.
     Identify(Vec<String>),
+    /// A starting process asks for a [`quorate_core::cluster::start::Presence`].
+    Describe {
+        /// The URLs of the sender, for the check of its certificate.
+        peer_urls: Vec<String>,
+        /// See [`quorate_core::cluster::auto_join::token_checksum`].
+        token: u32,
+    },
 }
 
 /// The response to a hello. Either side also sends it before it closes a connection.

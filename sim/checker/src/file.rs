@@ -11,12 +11,13 @@ const FORMAT: u32 = 1;
 /// The model needs memory for each revision that a recovery skips.
 const BUMP_MAX: i64 = 10_000_000;
 
-/// The first line of a history. The counts show if a file is cut off.
+/// The first line of a history. The counts are optional, and show if a file is cut off. Further lines may follow.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 enum Header {
     History {
         format: u32,
+        #[serde(default)]
         records: usize,
         #[serde(default)]
         entries: usize,
@@ -72,26 +73,33 @@ fn write_line(line: &impl Serialize, to: &mut dyn Write) -> io::Result<()> {
 
 /// Reads all histories of a file. Empty lines are ignored.
 pub fn import(from: &mut dyn BufRead) -> Result<Vec<Saved>, BadLine> {
-    let (mut reader, mut all) = (Reader { lines: from.lines(), line: 0 }, Vec::new());
-    while let Some(Header::History { format, records, entries, store }) = reader.next()? {
+    let (mut reader, mut all) = (Reader { lines: from.lines(), line: 0, text: None }, Vec::new());
+    reader.advance()?;
+    while reader.text.is_some() {
+        let Header::History { format, records, entries, store } = reader.parse()?;
         if format != FORMAT {
             return Err(reader.bad(format!("the format is {format}, but this program reads only {FORMAT}")));
         }
         let (mut saved, mut lines) = (Saved { store, ..Saved::default() }, Vec::new());
-        for _ in 0..records {
-            // The parser leaves spare room in each vector, and a copy has none.
-            saved.records.extend_from_slice(&[reader.announced()?]);
-            lines.push(reader.line);
+        while reader.advance()? && !reader.is("History") {
+            if reader.is("Entry") {
+                let LogLine::Entry(entry) = reader.parse()?;
+                if matches!(entry.step, Step::Bumped(revisions) if !(0..=BUMP_MAX).contains(&revisions)) {
+                    return Err(reader.bad(format!("`Bumped` must be between 0 and {BUMP_MAX}")));
+                }
+                saved.witness.entries.push(entry);
+            } else {
+                // The parser leaves spare room in each vector, and a copy has none.
+                saved.records.extend_from_slice(&[reader.parse()?]);
+                lines.push(reader.line);
+            }
+        }
+        if saved.records.len() < records || saved.witness.entries.len() < entries {
+            let part = if reader.text.is_some() { "history" } else { "file" };
+            return Err(reader.bad(format!("the {part} ends, but its `History` line announces more lines")));
         }
         History::gather(&saved.records)
             .map_err(|bad| BadLine { line: lines[bad.place], reason: bad.reason })?;
-        for _ in 0..entries {
-            let LogLine::Entry(entry) = reader.announced()?;
-            if matches!(entry.step, Step::Bumped(revisions) if !(0..=BUMP_MAX).contains(&revisions)) {
-                return Err(reader.bad(format!("`Bumped` must be between 0 and {BUMP_MAX}")));
-            }
-            saved.witness.entries.push(entry);
-        }
         all.push(saved);
     }
     Ok(all)
@@ -100,26 +108,34 @@ pub fn import(from: &mut dyn BufRead) -> Result<Vec<Saved>, BadLine> {
 struct Reader<'a> {
     lines: io::Lines<&'a mut dyn BufRead>,
     line: usize,
+    /// The current line; `None` at the end.
+    text: Option<String>,
 }
 
 impl Reader<'_> {
-    fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, BadLine> {
+    /// Returns whether there is another line with content.
+    fn advance(&mut self) -> Result<bool, BadLine> {
+        self.text = None;
         while let Some(text) = self.lines.next() {
             self.line += 1;
             let text = text.map_err(|error| self.bad(error.to_string()))?;
             if !text.trim().is_empty() {
-                // The parser sees each line alone.
-                let bad =
-                    |error: serde_json::Error| self.bad(error.to_string().replace("line 1 column", "column"));
-                return serde_json::from_str(&text).map(Some).map_err(bad);
+                self.text = Some(text);
+                break;
             }
         }
-        Ok(None)
+        Ok(self.text.is_some())
     }
 
-    fn announced<T: DeserializeOwned>(&mut self) -> Result<T, BadLine> {
-        self.next()?
-            .ok_or_else(|| self.bad("the file ends, but its `History` line announces more lines".into()))
+    /// The first text in quotes names the kind of a line.
+    fn is(&self, kind: &str) -> bool {
+        self.text.as_ref().and_then(|text| text.split('"').nth(1)) == Some(kind)
+    }
+
+    fn parse<T: DeserializeOwned>(&self) -> Result<T, BadLine> {
+        // The parser sees each line alone.
+        serde_json::from_str(self.text.as_deref().unwrap_or_default())
+            .map_err(|error| self.bad(error.to_string().replace("line 1 column", "column")))
     }
 
     fn bad(&self, reason: String) -> BadLine {

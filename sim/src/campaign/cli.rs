@@ -23,7 +23,7 @@ pub struct Arguments {
     /// Run the seeds from FROM to TO, TO not included
     #[arg(long, group = "what", value_parser = range, value_name = "FROM..TO")]
     pub seeds: Option<Range<u64>>,
-    /// Run only the short second part of these seeds: a site with several clusters, old disks and backups
+    /// Run only the short second part of these seeds: several clusters with old disks and backups, and small machines
     #[arg(long, group = "what", value_parser = range, value_name = "FROM..TO")]
     pub sites: Option<Range<u64>>,
     /// Run a schedule that was saved with --save or written by hand

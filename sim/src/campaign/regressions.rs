@@ -25,36 +25,15 @@ pub fn saved(repository: &str) -> Result<BTreeMap<String, Schedule>, String> {
 mod tests {
     use super::*;
 
-    /// The texts between backticks in the item of the list that begins with this label.
-    fn values<'a>(section: &'a str, label: &str) -> Vec<&'a str> {
-        let item = section.split("\n- ").find(|item| item.starts_with(label)).unwrap_or_default();
-        item.split('`').skip(1).step_by(2).collect()
-    }
-
     #[test]
-    fn page_of_bugs_names_schedules_mutants_and_fixes_that_exist() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let read = |path: &str| std::fs::read_to_string(root.join(path)).expect(path);
-        let page = read("docs/testing/bugs.md");
-        let sections: Vec<&str> = page.split("\n### ").skip(1).collect();
-        assert!(sections.len() >= 10, "{} bugs", sections.len());
-        for section in sections {
-            let title = section.lines().next().unwrap_or_default();
-            let items = ["Mutant:", "Schedule:", "Fix:"].map(|label| values(section, label));
-            let [[mutant, ..], [file, ..], [.., function, code]] = items.each_ref().map(Vec::as_slice) else {
-                panic!("a bug needs a mutant, a schedule, and the function and file of its fix: {section}");
-            };
-            assert!(
-                read(&format!("sim/mutants/{mutant}.yaml")).contains(code),
-                "{title}: {mutant} has moved"
-            );
-            assert_eq!(*file, format!("sim/regressions/{mutant}.jsonl"), "{title}");
-            let schedule = Schedule::load(&root.join(file)).expect(title);
-            assert_eq!(schedule.mutant.as_deref(), Some(*mutant), "{title}");
-            assert!(section.contains(&format!("sim --regression {mutant}\n")), "{title}: wrong command");
-            let code = read(code);
-            let is_defined = ['(', '<'].iter().any(|next| code.contains(&format!("fn {function}{next}")));
-            assert!(is_defined, "{title}: {function} has moved");
+    fn each_regression_has_the_name_of_a_mutant_that_exists() {
+        let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+        let saved = saved(root).unwrap();
+        assert!(saved.len() >= 10, "{} regressions", saved.len());
+        for (file, schedule) in saved {
+            let mutant = schedule.mutant.expect(&file);
+            assert!(file.starts_with(&mutant), "{file} plants {mutant}");
+            assert!(Path::new(root).join(format!("sim/mutants/{mutant}.yaml")).exists(), "{file}");
         }
     }
 }

@@ -23,6 +23,8 @@ pub struct Totals {
     simulated_ms: u64,
     pub failed: u64,
     pub verdicts: BTreeMap<u64, String>,
+    /// For each reason of an early end: the number of such runs, and the seed of the first.
+    early_ends: BTreeMap<String, (u64, u64)>,
     /// For each class of faults: how often it fired, in how many seeds, and in how many of these it mattered.
     faults: BTreeMap<String, (u64, u64, u64)>,
     /// A seed that reaches each rare situation.
@@ -46,6 +48,7 @@ impl Totals {
             simulated_ms: outcomes.simulated / 1_000_000,
             failed: verdict.is_some().into(),
             verdicts: verdict.map(|text| (seed, text)).into_iter().collect(),
+            early_ends: outcomes.early_end.map(|reason| (reason.into(), (1, seed))).into_iter().collect(),
             faults: counters.fired.iter().map(fault).collect(),
             situations: counters.situations.iter().map(|of| (of.to_string(), seed)).collect(),
         }
@@ -65,6 +68,10 @@ impl Totals {
         for (class, (fired, seeds, mattered)) in &other.faults {
             let sums = self.faults.entry(class.clone()).or_default();
             *sums = (sums.0 + fired, sums.1 + seeds, sums.2 + mattered);
+        }
+        for (reason, &(runs, seed)) in &other.early_ends {
+            let sums = self.early_ends.entry(reason.clone()).or_insert((0, seed));
+            *sums = (sums.0 + runs, sums.1.min(seed));
         }
         self.situations.extend(other.situations.clone());
     }
@@ -92,6 +99,13 @@ impl fmt::Display for Totals {
         let Self { operations, completed, elections, .. } = self;
         let faults: u64 = self.faults.values().map(|(fired, ..)| fired).sum();
         write!(f, "{} simulated seconds, {faults} faults, ", self.simulated_ms / 1_000)?;
-        writeln!(f, "{elections} elections, {operations} operations ({completed} completed)")
+        writeln!(f, "{elections} elections, {operations} operations ({completed} completed)")?;
+        self.early_ends.iter().try_for_each(|(reason, (runs, seed))| {
+            writeln!(
+                f,
+                "{runs} of {} runs ended before the final checks, first seed {seed}: {reason}",
+                self.seeds
+            )
+        })
     }
 }

@@ -80,7 +80,9 @@ impl Check for DigestChecks {
                 process.state.check();
             }
             let (cached, limit) = (process.view.cached_bytes(), cluster.parameters.machine.cached_bytes);
-            if cached > limit as u64 && self.changed_at + SETTLED <= cluster.now {
+            if cached > limit as u64
+                && self.changed_at + SETTLED + cluster.parameters.write_delay <= cluster.now
+            {
                 let text = format!("is idle, but caches {cached} bytes with a limit of {limit}");
                 cluster.verdict.blame(Checker::Cleanup, member, text);
             }

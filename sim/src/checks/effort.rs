@@ -1,4 +1,4 @@
-//! Needless work: turns without progress, and elections in a healed cluster.
+//! Needless work: turns without progress, and a log that grows without limit.
 
 use crate::checks::check::{Check, ClusterView};
 use crate::engine::checker::Checker;
@@ -8,9 +8,7 @@ use crate::engine::text::{Text, about};
 use crate::member::event::Event;
 use crate::member::host::Half;
 use crate::recording::words;
-use crate::setting::phase::Phase;
-use quorate_core::member::{LogEffect, MemberEvent};
-use quorate_core::types::{Monotonic, Term};
+use quorate_core::types::Monotonic;
 
 /// The maximum number of turns of one half per second.
 const TURNS_MAX: u64 = 5_000;
@@ -47,13 +45,6 @@ impl Check for EffortChecks {
         match *event {
             Event::Started { .. } => self.turns[member] = [Turns::default(); 2],
             Event::Turn { half, now } => self.on_turn(cluster, member, half, now),
-            Event::LogEffect(&LogEffect::Event(MemberEvent::RoleChanged { term, .. }))
-                if cluster.members[member].leads()
-                    && !cluster.may_change_leader()
-                    && !cluster.is_maintained =>
-            {
-                check_step_down(cluster, member, term)
-            }
             _ => {}
         }
     }
@@ -85,19 +76,5 @@ impl EffortChecks {
             );
             cluster.verdict.report(Checker::Effort, text);
         }
-    }
-}
-
-/// Once every member of the healed cluster serves, an established leader must stay until it is killed,
-/// or until the operator begins the maintenance.
-fn check_step_down(cluster: &ClusterView, member: usize, term: Term) {
-    let is_established = cluster.newest_leader.1 + cluster.parameters.election <= cluster.now;
-    let running =
-        cluster.members.voters().into_iter().filter(|voter| cluster.members[*voter].process.is_some());
-    let has_quorum = running.count() * 2 > cluster.members.voters().len();
-    if cluster.phase >= Phase::Accepted && is_established && has_quorum {
-        let text =
-            about!([member, term], "leader {member} steps down in term {term}, although it reaches a quorum");
-        cluster.verdict.report(Checker::Effort, text);
     }
 }

@@ -12,6 +12,7 @@ use crate::member::event::Event;
 use crate::member::host::Half;
 use quorate_checker::history::{Keys, OpId, Outcome, Refused, Request};
 use quorate_core::command::RequestError;
+use quorate_core::member::{SnapshotEvent, StateEffect};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Code;
 
@@ -47,6 +48,8 @@ struct Call {
     deserves: Option<(Code, &'static str)>,
     /// The errors that the member has given to the handler.
     rejections: Vec<RequestError>,
+    /// A lock or an election could not watch its predecessor.
+    lacks_watch: bool,
 }
 
 /// The last times at which something was true of a member.
@@ -56,6 +59,13 @@ struct Past {
     had_no_leader: Option<Nanos>,
     was_learner: Option<Nanos>,
     was_diverged: Option<Nanos>,
+    was_rotten: Option<Nanos>,
+    /// It was short of disk space or memory.
+    was_short: Option<Nanos>,
+    /// Its newest compaction, and the one before.
+    compacted: [Option<Nanos>; 2],
+    /// A snapshot has replaced its state.
+    installed: Option<Nanos>,
     /// A read error was planned for its state store.
     could_fail: Option<Nanos>,
     /// The planned read errors that the check has noticed.
@@ -69,7 +79,16 @@ impl Check for ErrorChecks {
             Event::Started { .. } => {
                 self.members.insert(member, Past { had_leader: cluster.now, ..Past::default() });
             }
-            Event::Turn { half: Half::Log, .. } | Event::Published { .. } => {}
+            Event::Published { before } => {
+                if cluster.members.process(member).view.compact_revision() > before.compact_revision() {
+                    let compacted = &mut self.members.entry(member).or_default().compacted;
+                    *compacted = [Some(cluster.now), compacted[0]];
+                }
+            }
+            Event::StateEffect(StateEffect::Snapshot(SnapshotEvent::Installed { .. })) => {
+                self.members.entry(member).or_default().installed = Some(cluster.now);
+            }
+            Event::Turn { half: Half::Log, .. } => {}
             _ => return,
         }
         self.follow(cluster, member);
@@ -119,6 +138,8 @@ impl ErrorChecks {
         note(&mut past.had_no_leader, status.leader.is_none());
         note(&mut past.was_learner, status.is_learner);
         note(&mut past.was_diverged, process.view.check_not_diverged().is_err());
+        note(&mut past.was_rotten, cluster.members.may_be_rotten(member));
+        note(&mut past.was_short, status.shortage.is_some());
         // A handler can meet a new read error before the member has its next turn.
         if std::mem::replace(&mut past.read_errors, host.faults.read_errors) < host.faults.read_errors {
             past.could_fail = Some(Nanos::MAX);
@@ -149,6 +170,7 @@ impl ErrorChecks {
                             is_watch: path.ends_with("/Watch"),
                             deserves: self.invalid.remove(&op),
                             rejections: Vec::new(),
+                            lacks_watch: false,
                         },
                     );
                 }
@@ -163,6 +185,7 @@ impl ErrorChecks {
             }
             (CallEvent::Header(_), _) => {}
             (CallEvent::Rejected(error), Some(call)) => call.rejections.push(error.clone()),
+            (CallEvent::TooManyWatches, Some(call)) => call.lacks_watch = call.is_relayed,
             (CallEvent::Failed { code, text }, Some(call)) => {
                 return call.check_error(cluster, past, *code, text);
             }
@@ -216,24 +239,28 @@ impl Call {
                 was_told(|error| matches!(error, Member::Stopped | Member::StorageFailed))
                     || past.stopping_since.is_some()
                     || was(past.could_fail)
-                    || cluster.outline.may_rot,
+                    || was(past.was_rotten),
             ),
             "rpc not supported for learner" => (Code::FailedPrecondition, was(past.was_learner)),
             "this member's state differs from the others' and is being replaced" => (
                 Code::Unavailable,
                 was_told(|error| matches!(error, Member::Diverged)) || was(past.was_diverged),
             ),
-            // The handlers have limits of their own, which only tiny runs reach.
             "too many requests" => (
                 Code::Unknown,
-                was_told(|error| matches!(error, Member::TooManyRequests(_))) || cluster.parameters.tiny,
+                was_told(|error| matches!(error, Member::TooManyRequests(_))) || self.lacks_watch,
             ),
             "mvcc: database space exceeded" => {
                 (Code::ResourceExhausted, was_told(|error| matches!(error, Member::NoSpace)))
             }
             "corrupt cluster" => (Code::DataLoss, was_told(|error| matches!(error, Member::Corrupt))),
             "the response was read too slowly, and its revision has been compacted; ask again" => {
-                (Code::Unavailable, self.began < cluster.now)
+                // A member keeps the state from before its newest compaction, unless it is short of room.
+                let [newest, before] = past.compacted;
+                (
+                    Code::Unavailable,
+                    was(before) || (was(newest) && was(past.was_short)) || was(past.installed),
+                )
             }
             // The history of the clients shows whether these are true. For locks, their own check does.
             "mvcc: required revision has been compacted" | "mvcc: required revision is a future revision" => {

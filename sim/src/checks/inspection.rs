@@ -38,7 +38,7 @@ impl<E: Display> From<E> for Failure {
 
 pub(crate) fn inspect(cluster: &World, member: usize) {
     let Some(view) = cluster.members[member].process.as_ref().map(|process| &*process.view) else { return };
-    if cluster.outline.may_rot || view.check_not_diverged().is_err() || view.key_count() == 0 {
+    if cluster.members.may_be_rotten(member) || view.check_not_diverged().is_err() || view.key_count() == 0 {
         return;
     }
     cluster.fault_counters.mattered(FaultClass::Inspect);

@@ -128,7 +128,7 @@ impl Check for LeaseChecks {
 impl LeaseChecks {
     pub fn new(world: &World) -> Self {
         // A state machine that stalls expires no leases in the meantime.
-        let slack = SLACK + 2 * world.parameters.apply_stall;
+        let slack = SLACK + world.parameters.lateness();
         Self {
             oracle: LeaseOracle::new(world.outline.drift_ppm, slack),
             granted: BTreeMap::new(),

@@ -161,7 +161,7 @@ impl LockChecks {
             return;
         };
         let delay = cluster.now.saturating_sub((*since).max(healed));
-        if delay > NOTIFICATION_DELAY_MAX + 2 * cluster.parameters.apply_stall {
+        if delay > NOTIFICATION_DELAY_MAX + cluster.parameters.lateness() {
             let text = about!(
                 [waits_at],
                 "{} is first in the queue since {}, but its client, which waits at {waits_at}, was not notified", words::quoted(key), words::seconds(*since)

@@ -28,6 +28,7 @@ struct Call {
     /// The applied index of the member, and the end of the committed log, when the call began.
     applied: LogIndex,
     committed: LogIndex,
+    was_rotten: bool,
 }
 
 impl Check for MonitoringChecks {
@@ -44,7 +45,9 @@ impl Check for MonitoringChecks {
                     ["/MemberList", "/Status", "/HashKV"].into_iter().find(|of| path.ends_with(of))
                 {
                     let committed = cluster.logs.committed();
-                    self.calls.insert(op, Call { method, request: Bytes::new(), applied, committed });
+                    let was_rotten = cluster.members.may_be_rotten(member);
+                    self.calls
+                        .insert(op, Call { method, request: Bytes::new(), applied, committed, was_rotten });
                 }
             }
             CallEvent::Sent(request) => {
@@ -56,7 +59,7 @@ impl Check for MonitoringChecks {
                 let result = match call.method {
                     "/MemberList" => check_members(cluster, member, &call, applied, decode(response.clone())),
                     "/Status" => check_status(cluster, member, applied, &decode(response.clone())),
-                    _ if cluster.outline.may_rot => Ok(()),
+                    _ if call.was_rotten || cluster.members.may_be_rotten(member) => Ok(()),
                     _ => self.check_hash(member, &call, &decode(response.clone())),
                 };
                 if let Err(text) = result {

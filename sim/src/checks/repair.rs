@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// A repair needs two syncs of the state store and a write to the log, and each of them needs new entries. So
 /// its time is counted in steps: moments at which a member of a healed cluster applies entries.
 const STEPS_MAX: u32 = 12;
-/// The minimum time between two steps. It is longer than any sync.
+/// The minimum time between two steps. It is longer than any sync of a fast machine.
 const STEP_PAUSE: Nanos = 100 * MILLISECOND;
 
 /// The time that a member had for the repair of one segment.
@@ -64,7 +64,9 @@ impl RepairChecks {
             && cluster.members[member].faults.illness != Some(Illness::FullDisk);
         let mut is_due = false;
         for repair in self.damaged[member].values_mut().filter(|_| can_repair) {
-            if applied > repair.end && repair.stepped + STEP_PAUSE <= cluster.now {
+            if applied > repair.end
+                && repair.stepped + STEP_PAUSE + cluster.parameters.write_delay / 4 <= cluster.now
+            {
                 *repair = Repair { end: applied, steps: repair.steps + 1, stepped: cluster.now };
                 is_due |= repair.steps == STEPS_MAX;
             }

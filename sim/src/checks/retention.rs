@@ -97,7 +97,7 @@ impl RetentionChecks {
     fn check(&self, cluster: &ClusterView) {
         let leader = cluster.members.alive().find(|member| cluster.members[*member].leads());
         let Some(leader) = leader.filter(|_| cluster.alive_since.is_some()) else { return };
-        let slack = SLACK + 2 * cluster.parameters.apply_stall;
+        let slack = SLACK + cluster.parameters.lateness();
         let since = (cluster.members[leader].running_since, cluster.newest_leader.1);
         let compacted_before =
             self.compacted_before(since, cluster.parameters.member.retention, cluster.now, slack);

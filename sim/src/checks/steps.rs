@@ -17,6 +17,7 @@ mod priorities;
 mod proposals;
 mod publication;
 mod read_rounds;
+mod renewals;
 mod requests;
 mod responses;
 mod snapshots;
@@ -86,6 +87,7 @@ struct StepChecks {
     leader: Option<(leader::Leader, read_rounds::ReadRounds)>,
     priorities: priorities::Priorities,
     proposals: proposals::Proposals,
+    renewals: renewals::Renewals,
     requests: requests::Requests,
     publication: publication::Publication,
     snapshots: snapshots::Snapshots,
@@ -116,6 +118,7 @@ impl StepChecks {
             leader: None,
             priorities: priorities::Priorities::default(),
             proposals: proposals::Proposals::default(),
+            renewals: renewals::Renewals::default(),
             requests: requests::Requests::new(view.size_bytes()),
             publication: publication::Publication::new(view.applied().index),
             snapshots: snapshots::Snapshots::default(),
@@ -171,6 +174,7 @@ impl StepChecks {
         }
         note(Checker::Requests, self.proposals.on_step(step));
         note(Checker::Requests, self.requests.on_step(step));
+        note(Checker::Leases, self.renewals.on_step(step));
         note(Checker::Replication, self.notices.on_step(step));
         self.backlog.on_step(step);
     }

@@ -77,6 +77,8 @@ pub enum CallEvent {
     Invalid(Code, &'static str),
     /// The member has rejected a request of the call's handler. The client does not see this.
     Rejected(RequestError),
+    /// The hub has refused a watch of the call's handler as one too many.
+    TooManyWatches,
     /// The client requires a leader, and has waited this long for the next frame.
     Waiting(Nanos),
     Header(Option<ResponseHeader>),

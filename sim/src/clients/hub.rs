@@ -1,7 +1,7 @@
 //! Hosts the watch hub of a member, and checks its responses when it sends them.
 
 use crate::clients::effect::{Effect, emit, sleep};
-use crate::clients::event::ClientEvent;
+use crate::clients::event::{CallEvent, ClientEvent};
 use crate::clients::frontend::Frontend;
 use crate::clients::locks::Claim;
 use crate::clients::timer::ClientTimer;
@@ -145,6 +145,8 @@ impl Frontend<'_> {
     fn send_on_stream(&mut self, member: usize, id: StreamId, response: WatchResponse) {
         if let Some(Canceled::TooManyWatches(_)) = response.canceled {
             self.check_watch_limits(member, id);
+            let op = self.worker(member).hub_streams[&id].newest;
+            self.events.push_back(ClientEvent::Call { member, op, event: CallEvent::TooManyWatches });
         }
         let stream = self.worker(member).hub_streams.get_mut(&id).expect("the hub serves only open streams");
         let (watch, keys) = (response.watch, Vec::from_iter(response.events.iter().map(|of| of.kv.key())));

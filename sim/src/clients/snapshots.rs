@@ -4,13 +4,13 @@ use crate::clients::backend::SimBackend;
 use crate::clients::effect::sleep;
 use crate::clients::rpc::{Channel, decode, require};
 use crate::engine::clock::MILLISECOND;
+use aws_lc_rs::digest::{SHA256, digest};
 use quorate_core::machine::View;
 use quorate_etcd::{BackupWalk, Versions};
 use quorate_testkit::MemoryStore;
 use quorate_web::Options;
 use quorate_web::backend::Backend as _;
 use quorate_web::proto::etcdserverpb::SnapshotResponse;
-use ring::digest::{SHA256, digest};
 use tonic::Status;
 
 /// The operator pauses after each of this many frames.

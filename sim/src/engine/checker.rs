@@ -65,6 +65,10 @@ checkers! {
         "While a quorum is connected, the cluster keeps a leader and serves requests, and members catch up.";
     Quota: "A member accepted a write beyond its quota",
         "Every member rejects a write for which its state store has no room.";
+    Capacity: "A member needed more memory or disk space than its machine has",
+        "A member rejects puts, declines a snapshot or stays behind before its machine is full.";
+    Advice: "A shortage did not end, although the operator has followed the advice",
+        "After a delete or a revoke, a compaction and a disarm, every member catches up and accepts puts.";
     StateBehindLog: "The stored state and the log of a member do not fit together",
         "After any crash, the log has the last entry of the stored state, and all entries after it.";
     IncarnationGate: "A member sent a message before its start was on disk",

@@ -61,7 +61,7 @@ shared_classes! {
     ClockOffset: "a member with this wall clock became leader and set the cluster time",
     ClockStep: "a member with this wall clock became leader and set the cluster time",
     Compaction: "a read or watch was rejected because of the compaction",
-    Inspect: "the member ran with keys, and no fault of the run damages rows or memory",
+    Inspect: "the member ran with keys, and had no damage in rows or memory",
     Transfer: "the target was elected",
     Tiny: "a message or window was full, or the WAL began a new segment",
     /// The quota of the state store is small in this run.

@@ -102,6 +102,8 @@ pub struct Network {
     pub slow: Option<SlowLink>,
     /// The time that every message takes in addition, while latencies are measured.
     pub added_delay: Nanos,
+    /// The time that every message of the run takes in addition.
+    pub one_way: Nanos,
     /// When each connection of the slow link is free again.
     busy_until: Vec<Nanos>,
     /// The newest arrival on each connection: unless reordered, messages arrive in the order in which they
@@ -136,6 +138,7 @@ impl Network {
             disturbances: Vec::new(),
             slow: None,
             added_delay: 0,
+            one_way: 0,
             busy_until: vec![0; all],
             in_order: vec![0; all],
             latest: vec![0; all],
@@ -167,6 +170,10 @@ impl Network {
         self.disturbances.clear();
     }
 
+    pub fn is_disturbed(&self) -> bool {
+        !self.disturbances.is_empty() || self.slow.is_some()
+    }
+
     /// The fault that blocks all messages from one member to another, if any.
     pub fn cut(&self, from: usize, to: usize) -> Option<FaultClass> {
         self.disturbances.iter().find(|d| d.class.is_cut() && d.links & link(from, to) != 0).map(|d| d.class)
@@ -179,7 +186,7 @@ impl Network {
     pub fn send(&mut self, now: Nanos, from: usize, to: usize, bytes: usize, is_bulk: bool) -> Transmission {
         let at = connection(from, to, is_bulk);
         let mut transmission = Transmission::default();
-        let mut latency = self.rng.long_tail(150_000, 3 * MILLISECOND);
+        let mut latency = self.rng.long_tail(150_000, 3 * MILLISECOND) + self.one_way;
         if let Some(slow) = self.slow.filter(|slow| slow.to == to) {
             let busy_until = now.max(self.busy_until[at]) + bytes as u64 * SECOND / slow.bytes_per_second;
             self.busy_until[at] = busy_until;

@@ -32,6 +32,8 @@ pub enum Purpose {
     Scenario = 18,
     Site = 19,
     Faults = 20,
+    Capacity = 30,
+    Machines = 31,
 }
 
 /// A moment lasts 2 to this power of nanoseconds, about a millisecond.

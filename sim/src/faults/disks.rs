@@ -9,7 +9,6 @@ use crate::faults::schedule::Schedule;
 use crate::member::event::Event;
 use crate::member::host::Member;
 use crate::member::store::JournalRot as Rot;
-use crate::setting::outline::Outline;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -226,10 +225,6 @@ impl Inject for RowRot {
 
     fn condemns(&self) -> Option<usize> {
         Some(self.member)
-    }
-
-    fn outline(&self, outline: &mut Outline) {
-        outline.may_rot = true;
     }
 }
 

@@ -49,11 +49,7 @@ impl Inject for Ill {
 pub(crate) fn draw(schedule: &mut Schedule) {
     use Illness::{DeadConnection, Deaf, FullDisk, Mute, StalledApply};
     let mut rng = Rng::new(schedule.seed, Purpose::Schedule, 5);
-    let is_suitable = schedule.standing_cut.is_none()
-        && schedule.lost_quorum_ms.is_none()
-        && !schedule.reconfigures()
-        && schedule.parameters().member.quota_bytes.is_none();
-    if is_suitable && rng.permille(ILL_PERMILLE) {
+    if schedule.can_have_standing_cut() && rng.permille(ILL_PERMILLE) {
         let illness = *rng.pick(&[FullDisk, StalledApply, DeadConnection, Deaf, Mute]);
         schedule.standing_cut = Some(Fault::Ill(Ill { illness, leads: rng.permille(650) }));
     }

@@ -9,7 +9,6 @@ use crate::engine::counters::FaultClass;
 use crate::engine::text::{Text, about};
 use crate::faults::inject::Inject;
 use crate::faults::scene::{Action, Scene};
-use crate::setting::outline::Outline;
 use crate::setting::phase::Phase;
 use quorate_core::machine;
 use serde::{Deserialize, Serialize};
@@ -43,10 +42,6 @@ impl Inject for MemoryRot {
 
     fn condemns(&self) -> Option<usize> {
         Some(self.member)
-    }
-
-    fn outline(&self, outline: &mut Outline) {
-        outline.may_rot = true;
     }
 }
 

@@ -11,8 +11,9 @@ use crate::faults::{
     DelayTail, DiskFull, Duplicate, Fault, FsyncError, JournalRot, Kill, KillAll, KillTogether, LeaseDrift,
     LogRot, LoseSync, Loss, MemoryRot, Mislay, OneWay, Pause, ReadError, ReceiverKill, Reconfigure, Reorder,
     RowRot, SenderKill, SlowCpu, SlowDisk, SnapshotCut, SnapshotFlip, Star, Storm, Stutter, Symmetric, Tiny,
-    Transfer, Wipe, auto_join, illness, lost_quorum, lost_states, old_copy, operator, scenarios,
+    Transfer, Wipe, auto_join, illness, lost_quorum, lost_states, old_copy, operator, scenarios, stall,
 };
+use crate::setting::machines::Machines;
 use crate::setting::mix::Mix;
 
 const CHAOS_END_MS: u64 = 46_000;
@@ -50,6 +51,11 @@ const OVERLAPPING_PERMILLE: u64 = 500;
 /// How many of a thousand runs end with a measurement of latencies. The measurement kills a leader, which
 /// ends its watches before they are checked for missing events.
 const MEASURING_PERMILLE: u64 = 300;
+
+/// How many of a thousand runs with the usual limits have slow machines.
+const SLOW_MACHINES_PERMILLE: u64 = 400;
+/// Faults are at most this many times further apart on slow machines.
+const STRETCH_MAX: u64 = 3;
 
 pub fn schedule(seed: u64) -> Schedule {
     let mut rng = Rng::new(seed, Purpose::Schedule, 0);
@@ -131,8 +137,29 @@ pub fn schedule(seed: u64) -> Schedule {
     overlap_repair(&mut schedule, condemned[0]);
     auto_join::draw(&mut schedule);
     illness::draw(&mut schedule);
+    stall::draw(&mut schedule);
     schedule.faults.sort_by_key(|item| item.at_ms);
+    slow_down(&mut schedule);
     schedule
+}
+
+/// Gives some runs slow machines. Tiny windows would let less through them than the clients write.
+fn slow_down(schedule: &mut Schedule) {
+    let parameters = schedule.parameters();
+    if parameters.tiny || !Rng::new(schedule.seed, Purpose::Machines, 1).permille(SLOW_MACHINES_PERMILLE) {
+        return;
+    }
+    schedule.machines = Machines::draw(schedule.seed, parameters.election);
+    // These two set the speed of the machines themselves.
+    schedule.measures_latency = false;
+    schedule.slow_return = None;
+    // Otherwise the next fault would always come before the end of an election.
+    let stretch = (schedule.machines.write_delay() / (2 * parameters.election)).clamp(1, STRETCH_MAX);
+    let times = schedule.faults.iter_mut().map(|item| &mut item.at_ms);
+    times
+        .chain([&mut schedule.chaos_end_ms])
+        .chain(&mut schedule.lost_quorum_ms)
+        .for_each(|at| *at *= stretch);
 }
 
 /// Deletes the state of a member shortly before a membership change or the loss of the quorum.

@@ -243,12 +243,8 @@ impl Scenarios {
                 let removed = if removes_itself { leader } else { followers[0] };
                 scene.script::<Operator>().request_removal(scene, leader, removed);
             }
-            // Leaves a bare majority, so that every candidate needs the vote of the first follower.
-            TwoVotes => {
-                for member in followers.iter().skip(scene.members.voters().len() / 2 + 1).chain([&leader]) {
-                    scene.kill(*member, SCENARIO_TIMEOUTS / 2 * timeout);
-                }
-            }
+            // A member grants no pre-vote while it writes a vote. So the others must be able to begin two terms alone.
+            TwoVotes => scene.kill(leader, MOMENT),
             LateAcks => steps.push((5 * MOMENT, Step::Isolate)),
             LateForwards => {}
             OldReplies => {
@@ -300,6 +296,7 @@ impl Scenarios {
                 scene.script::<Operator>().request_removal(scene, member, leader);
                 scene.fault_counters.mattered(FaultClass::RivalChanges);
             }
+            TwoVotes if is_second || member == leader => scene.kill_after(member, MOMENT, MOMENT),
             LateAcks if is_second => {
                 plan(scene, timeout / 2, Step::Reconnect);
                 plan(scene, timeout, Step::Transfer);
@@ -349,7 +346,7 @@ impl Scenarios {
             return 0;
         };
         match active.stalled.replace(write.number) {
-            None => 2 * scene.parameters.election,
+            None => 3 * scene.parameters.election,
             Some(first) if first != write.number && write.begun + MOMENT < scene.now => {
                 scene.fault_counters.mattered(FaultClass::TwoVotes);
                 scene.kill_after(member, MOMENT / 2, MOMENT);

@@ -94,6 +94,10 @@ pub(crate) enum Action {
         key: Vec<u8>,
     },
     Read(usize),
+    /// No sync of any member that begins before this time ends before it.
+    StallDisks {
+        until: Nanos,
+    },
     /// Lets clients compact to the newest revision.
     Compact {
         times: u64,

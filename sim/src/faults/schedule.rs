@@ -17,6 +17,7 @@ use crate::engine::network::MEMBERS_MAX;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::Fault;
 use crate::faults::inject::Inject;
+use crate::setting::machines::Machines;
 use crate::setting::mix::Mix;
 use crate::setting::outline::Outline;
 use crate::setting::parameters::Parameters;
@@ -108,6 +109,8 @@ pub struct Schedule {
     pub measures_latency: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub mix: Mix,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub machines: Machines,
     /// The mutant that this schedule finds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,
@@ -134,6 +137,14 @@ impl Schedule {
         self.outline().reconfigures
     }
 
+    /// Whether the run has no standing cut yet, and nothing that would excuse a failed write during one.
+    pub fn can_have_standing_cut(&self) -> bool {
+        self.standing_cut.is_none()
+            && self.lost_quorum_ms.is_none()
+            && !self.reconfigures()
+            && self.parameters().member.quota_bytes.is_none()
+    }
+
     pub fn outline(&self) -> Outline {
         let mut outline = Outline {
             seed: self.seed,
@@ -141,6 +152,7 @@ impl Schedule {
             members: self.members,
             chaos_end: self.chaos_end_ms * MILLISECOND,
             mix: self.mix,
+            machines: self.machines,
             authenticates: self.authenticates,
             reconfigures: false,
             tiny: false,
@@ -149,7 +161,6 @@ impl Schedule {
             has_slow_return: self.slow_return.is_some(),
             loses_quorum: self.lost_quorum_ms.is_some(),
             measures_latency: self.measures_latency,
-            may_rot: false,
             drift_ppm: DRIFT_PPM_MIN,
             condemned: self.faults.iter().filter_map(|item| item.fault.condemns()).collect(),
         };

@@ -33,6 +33,11 @@ impl Members {
         !self.damage.receivers.contains(&member) && !self[member].diverged
     }
 
+    /// Whether a flipped bit in memory or in a row may give this member wrong results or failed reads now.
+    pub fn may_be_rotten(&self, member: usize) -> bool {
+        !self.is_comparable(member) || self[member].store.has_rot()
+    }
+
     /// Whether a read has failed because a bit has flipped in the index, which then differs from the row.
     pub fn is_rotten_index(&self, member: usize, reason: &str) -> bool {
         !self.is_comparable(member) && reason.contains("differs from the index")

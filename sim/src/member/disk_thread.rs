@@ -83,8 +83,21 @@ impl Hosts<'_> {
             self.world.kill_after(member, at, down);
         }
         self.emit(member, &Event::Syncing);
-        time += std::mem::take(&mut self.world.members[member].stall);
+        time += std::mem::take(&mut self.world.members[member].stall) + self.machine_delay(member);
         self.world.plan(member, time, Job::DiskDone);
+    }
+
+    /// The real WAL thread ends all queued writes with one sync, so only the first of them waits for a slow
+    /// machine. The further syncs of a write, as for a new segment, each take their time.
+    fn machine_delay(&mut self, member: usize) -> Nanos {
+        let Some(process) = self.world.members[member].process.as_mut() else { return 0 };
+        let (Some(first), Some(last)) = (process.writes.front(), process.writes.back()) else { return 0 };
+        if first.number > process.grouped {
+            process.grouped = last.number;
+        } else if first.ops.len() == 1 {
+            return 0;
+        }
+        self.world.sync_delay(member)
     }
 
     pub fn on_disk_done(&mut self, member: usize) {

@@ -14,7 +14,8 @@ use crate::recording::words;
 use crate::setting::phase::Phase;
 use bytes::Bytes;
 use quorate_core::cluster::admission::{AdmissionError, Channel, PeerIdentity, Roster};
-use quorate_core::command::{Command, MemberAttributes, prepare};
+use quorate_core::cluster::start::announcements;
+use quorate_core::command::{MemberAttributes, prepare};
 use quorate_core::kv::auth::Caller;
 use quorate_core::member::{Body, LogInput};
 use quorate_core::storage::codec::encoded;
@@ -191,11 +192,10 @@ impl Hosts<'_> {
             return self.world.plan(member, REMOVAL_CHECK_PAUSE, Job::Publish);
         }
         let attributes = MemberAttributes { member: id, name: format!("m{id}"), client_urls: Vec::new() };
-        let (lineage, command) = (process.view.lineage().clone(), Command::Publish(attributes));
-        if let Some(draw) = lineage.draw(self.world.members[member].rng.lineage()) {
-            self.world.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &draw)));
+        let view = process.view.clone();
+        for command in announcements(&view, &attributes, self.world.members[member].rng.lineage()) {
+            self.world.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
         }
-        self.world.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
         self.world.plan(member, NAME_PAUSE, Job::Publish);
     }
 

@@ -82,7 +82,7 @@ pub struct Member {
 }
 
 /// The faults of a host that healing ends.
-#[derive(Debug, Default)]
+#[derive(PartialEq, Eq, Debug, Default)]
 pub struct HostFaults {
     /// The number of active faults that keep the process from opening its files.
     pub short: u32,
@@ -264,6 +264,8 @@ pub struct Process {
     /// The changes in the newest durable write.
     pub durable: Carries,
     pub disk_busy: bool,
+    /// The last of the writes that share the running sync of a slow machine.
+    pub grouped: WriteNumber,
     /// Segments in which a read of this process has failed.
     pub failed_reads: BTreeSet<SegmentId>,
     /// The newest write that was reported to the log half as durable, now and at its last flush.
@@ -323,6 +325,7 @@ impl Process {
             written,
             durable: Carries::default(),
             disk_busy: false,
+            grouped: WriteNumber::default(),
             failed_reads: BTreeSet::new(),
             reported: WriteNumber::default(),
             reported_at_flush: WriteNumber::default(),

@@ -12,7 +12,7 @@ use crate::member::members::index_of;
 use crate::member::world::World;
 use crate::setting::phase::Phase;
 use bytes::Bytes;
-use quorate_core::consensus::{Envelope, Message, RaftMessage};
+use quorate_core::consensus::{Envelope, ForwardMessage, Message, RaftMessage};
 use quorate_core::member::{LogEffect, LogInput};
 use quorate_core::storage::codec::encoded;
 use quorate_core::types::MemberId;
@@ -21,6 +21,7 @@ use quorate_wire::hello::PROTOCOL;
 
 /// The first bytes of a packet have the checksum of all others.
 const HASHED_BYTES: usize = 16;
+const LOST_FORWARDS_PERMILLE: u64 = 200;
 
 impl Hosts<'_> {
     pub fn on_arrive(&mut self, to: usize, envelope: Envelope) {
@@ -142,8 +143,29 @@ impl Hosts<'_> {
         {
             return None;
         }
+        let machines = world.outline.machines;
+        match envelope.message {
+            Message::Forward(ForwardMessage::Request(_)) if self.loses_forward(member) => return None,
+            Message::Raft(RaftMessage::TimeoutNow) if machines.is_fast(to) && !machines.is_fast(member) => {
+                self.world.yielded = Some(self.world.now);
+            }
+            _ => {}
+        }
         self.emit(member, &Event::Leaving { to, envelope: &envelope });
         self.world.intercepted.take().unwrap_or(Some(envelope))
+    }
+
+    /// No write is lost twice.
+    fn loses_forward(&mut self, member: usize) -> bool {
+        let world = &mut *self.world;
+        let is_lost = world.outline.machines.loses_forwards
+            && world.lost_forward.is_none_or(|at| at + world.parameters.max_wait < world.now)
+            && world.members[member].rng.permille(LOST_FORWARDS_PERMILLE);
+        if is_lost {
+            world.lost_forward = Some(world.now);
+            world.log(|| about!([member], "a forwarded write of {member} is lost with its connection"));
+        }
+        is_lost
     }
 
     fn write_frames(&mut self, member: usize, to: usize, batch: Vec<Envelope>) {

@@ -9,6 +9,7 @@ use crate::member::host::{Half, Illness};
 use crate::member::hosts::Hosts;
 use crate::member::joining;
 use crate::member::timer::Job;
+use crate::setting::phase::Phase;
 use quorate_core::command::{ApplyError, Command};
 use quorate_core::consensus::Role;
 use quorate_core::machine::{ApplyObserver, View};
@@ -26,6 +27,8 @@ const STATE_CHECK_INTERVAL: Nanos = 5 * SECOND;
 const TURN_MAX: Nanos = MILLISECOND;
 /// In how many of a thousand gaps between two effects a stuttering process dies.
 const STUTTER_DEATH_PERMILLE: u64 = 10;
+/// After how many of a thousand reports of applied entries a member purges its log, in runs with purges.
+const PURGE_PERMILLE: u64 = 10;
 
 /// Collects the commands that the state machine applies, with the error of those that it rejects.
 #[derive(Clone, Debug, Default)]
@@ -190,7 +193,8 @@ impl Hosts<'_> {
         for _ in 0..self.world.parameters.inputs_per_flush {
             let Some(input) = self.world.members.process_mut(member).state_inbox.pop_front() else { break };
             if let StateInput::Log(ToStateHalf::Apply { entries, .. }) = &input {
-                cost += self.world.parameters.apply_cost * entries.len() as u64;
+                let each = self.world.parameters.apply_cost + self.world.outline.machines.apply(member);
+                cost += each * entries.len() as u64;
             }
             self.step_state(member, begun, Some(input), &mut out);
         }
@@ -300,7 +304,16 @@ impl Hosts<'_> {
             StateEffect::Store(work) => self.on_store_work(member, work),
             StateEffect::Publish(view) => self.on_publish(member, view),
             StateEffect::Reply(local_id, answer, _) => self.on_answer(member, local_id, answer),
-            StateEffect::Log(report) => self.world.send_to_log_half(member, LogInput::State(report)),
+            StateEffect::Log(report) => {
+                let purges = self.world.parameters.purges_logs
+                    && self.world.phase == Phase::Chaos
+                    && matches!(report, ToLogHalf::Applied { .. })
+                    && self.world.members[member].store_rng.permille(PURGE_PERMILLE);
+                self.world.send_to_log_half(member, LogInput::State(report));
+                if purges {
+                    self.world.send_to_log_half(member, LogInput::Purge);
+                }
+            }
             StateEffect::ReadChunk(read) => {
                 let delay = self.world.members[member].store_rng.long_tail(100_000, 10 * MILLISECOND);
                 self.world.plan(member, delay, Job::ReadChunk { read: Box::new(read) });
@@ -354,8 +367,11 @@ impl Hosts<'_> {
         self.world.members.damage.last_divergence = Some(self.world.now);
         match event {
             DigestEvent::Unreadable(_) => self.world.members[member].unreadable = true,
-            // The cluster waits for an operator, so the run ends here.
-            DigestEvent::Undecided(_) => self.world.done = true,
+            DigestEvent::Undecided(_) => {
+                self.world.done = true;
+                self.world.early_end =
+                    Some("no quorum agrees on a digest, so the cluster waits for an operator");
+            }
             DigestEvent::Diverged(_) => {}
         }
     }

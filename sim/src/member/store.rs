@@ -91,6 +91,12 @@ impl SimStore {
         self.settle();
     }
 
+    /// A sync that the member requests. Without new rows it repeats the sync mark, so no earlier state can return.
+    pub fn sync_and_mark(&mut self) {
+        self.earlier = Some(self.states[0].clone());
+        self.settle();
+    }
+
     fn settle(&mut self) {
         self.journal += self.unsynced();
         if self.journal > JOURNAL_BATCHES {

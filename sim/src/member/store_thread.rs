@@ -58,7 +58,11 @@ impl Hosts<'_> {
             StoreWork::Sync | StoreWork::SyncState { .. } => 40 * MILLISECOND,
             _ => 2 * MILLISECOND,
         };
-        let time = host.store_rng.long_tail(100_000, most);
+        let is_sync = matches!(task, StoreWork::Sync | StoreWork::SyncState { .. });
+        let mut time = host.store_rng.long_tail(100_000, most);
+        if is_sync {
+            time += self.world.sync_delay(member);
+        }
         self.world.plan(member, time, Job::StoreDone);
     }
 
@@ -75,7 +79,7 @@ impl Hosts<'_> {
                 StoreDone::Persisted { number, reader: host.store.reader() }
             }
             StoreWork::Sync => {
-                host.store.sync();
+                host.store.sync_and_mark();
                 StoreDone::Synced(process.persisted)
             }
             StoreWork::Clean(cleaning) => {

@@ -59,7 +59,13 @@ pub(crate) struct World {
     pub newest_leader: (Term, Nanos),
     /// The newest revision that any member has published.
     pub newest_revision: Revision,
-    /// When a leader last began to yield to a member with a higher priority.
+    /// When a fault last acted.
+    pub disturbed_at: Nanos,
+    /// The end of the newest stall of all disks.
+    pub stalled_until: Nanos,
+    /// When a forwarded write was last lost, see [`crate::setting::machines::Machines::loses_forwards`].
+    pub lost_forward: Option<Nanos>,
+    /// When a leader last began to yield to a member with a higher priority or a faster machine.
     pub yielded: Option<Nanos>,
     /// An operator has begun to change the healed cluster on purpose.
     pub is_maintained: bool,
@@ -68,17 +74,21 @@ pub(crate) struct World {
     /// A fault has replaced the message that is leaving a member, or has dropped it.
     pub intercepted: Option<Option<Envelope>>,
     pub done: bool,
+    /// Why the run is done before its final checks.
+    pub early_end: Option<&'static str>,
 }
 
 impl World {
     pub fn new(outline: Outline, verdict: Verdict, trace_log: Option<SharedTraceLog>) -> Self {
         let (seed, count) = (outline.seed, outline.members);
+        let mut network = Network::new(seed);
+        network.one_way = outline.machines.one_way();
         Self {
             now: 0,
             nodes: Nodes::new(count),
             parameters: Parameters::draw(&outline),
             members: Members::new(seed, count),
-            network: Network::new(seed),
+            network,
             wire: Wire::new(|packet| post(HostTimer::Packet(packet))),
             rng: Rng::new(seed, Purpose::Latency, 0),
             verdict,
@@ -93,11 +103,15 @@ impl World {
             proposed: BTreeMap::new(),
             newest_leader: (Term(0), 0),
             newest_revision: Revision(0),
+            disturbed_at: 0,
+            stalled_until: 0,
+            lost_forward: None,
             yielded: None,
             is_maintained: false,
             added_sync_delay: 0,
             intercepted: None,
             done: false,
+            early_end: None,
             outline,
         }
     }
@@ -232,7 +246,13 @@ impl World {
     }
 
     fn is_recent(&self, at: Option<Nanos>) -> bool {
-        at.is_some_and(|at| at + RECENT_TIMEOUTS * self.parameters.election > self.now)
+        at.is_some_and(|at| at + self.parameters.patience(RECENT_TIMEOUTS) > self.now)
+    }
+
+    /// Draws how much longer than usual a sync takes that begins now.
+    pub fn sync_delay(&mut self, member: usize) -> Nanos {
+        let stall = self.stalled_until.saturating_sub(self.now);
+        stall + self.outline.machines.sync(member, &mut self.members[member].disk_rng)
     }
 
     /// Draws the latency between a client and a member.

@@ -153,6 +153,9 @@ pub fn command(command: &Command) -> String {
         Command::BumpRevision(bump) => format!("raise the revision by {}", bump.revisions),
         Command::Import(_) => "a step of an import".into(),
         Command::Lineage(LineageStep::Draw(..)) => "begin a new lineage".into(),
+        Command::Lineage(LineageStep::DrawAt(.., revision)) => {
+            format!("begin a new lineage at revision {revision}")
+        }
         Command::Lineage(LineageStep::Recover(..)) => "begin a new lineage after a recovery".into(),
         Command::Txn(_) => "a transaction".into(),
     }

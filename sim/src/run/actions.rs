@@ -18,6 +18,9 @@ const COMPACTION_MATTERS: Nanos = 5 * SECOND;
 
 pub(super) fn execute(rooms: &mut Rooms, world: &mut World, actions: Vec<Action>) {
     for action in actions {
+        if disturbs(&action) {
+            world.disturbed_at = world.now;
+        }
         match action {
             Action::Kill { member, delay: None, down } => Hosts::new(world, rooms).kill(member, Some(down)),
             Action::Kill { member, delay: Some(delay), down } => world.kill_after(member, delay, down),
@@ -64,6 +67,7 @@ pub(super) fn execute(rooms: &mut Rooms, world: &mut World, actions: Vec<Action>
             }
             Action::Put { member, key } => _ = rooms.clients.sessions.put_as_world(world, member, key),
             Action::Read(member) => rooms.clients.sessions.read_as_world(world, member),
+            Action::StallDisks { until } => world.stalled_until = world.stalled_until.max(until),
             Action::Compact { times } => {
                 rooms.clients.sessions.compaction_until = world.now + COMPACTION_MATTERS;
                 for _ in 0..times {
@@ -82,9 +86,19 @@ pub(super) fn execute(rooms: &mut Rooms, world: &mut World, actions: Vec<Action>
     }
 }
 
+/// Whether the action may cost the cluster its leader.
+const fn disturbs(action: &Action) -> bool {
+    use Action::{Compact, Continue, Inspect, Put, Read, StallDisks};
+    !matches!(
+        action,
+        Compact { .. } | Continue { .. } | Inspect(_) | Put { .. } | Read(_) | StallDisks { .. }
+    )
+}
+
 /// Ends all faults and restarts every member that can run.
 pub(super) fn heal(rooms: &mut Rooms, world: &mut World) {
     world.log(|| "all faults are healed");
+    world.disturbed_at = world.now;
     world.network.remove_disturbances();
     rooms.faults.on_healed();
     for member in 0..world.members.len() {

@@ -18,7 +18,8 @@ use quorate_checker::history::{OpId, Outcome, Refused};
 use quorate_core::types::{LogIndex, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A write must succeed, or a leader be elected, within this many election timeouts.
+/// A write must succeed, or a leader be elected, within this many election timeouts. Slow machines get more time, see
+/// [`crate::setting::parameters::Parameters::patience`].
 pub(crate) const TIMEOUTS_MAX: Nanos = 10;
 /// The maximum number of new terms during a standing cut in which at least one member still reaches a quorum.
 const TERMS_MAX: u64 = 5;
@@ -105,7 +106,7 @@ impl LivenessChecks {
 
     /// Begins the standing cut. Every running member gets a write, because any of them may reach a quorum.
     pub fn begin_cut(&mut self, world: &mut World, sessions: &mut Sessions) {
-        let timeout = world.parameters.election;
+        let patience = world.parameters.patience(TIMEOUTS_MAX);
 
         self.since = Some(world.now);
         self.term = world.members.max_term();
@@ -116,22 +117,22 @@ impl LivenessChecks {
         });
         if let Some(patient) = &self.patient {
             // An earlier write could succeed before the illness has had its effect.
-            patient.healthy.keys().for_each(|&member| world.after(TIMEOUTS_MAX * timeout, Probe { member }));
-            return world.after(2 * TIMEOUTS_MAX * timeout, Phase::CutJudged);
+            patient.healthy.keys().for_each(|&member| world.after(patience, Probe { member }));
+            return world.after(2 * patience, Phase::CutJudged);
         }
         for member in 0..world.members.len() {
             if world.members[member].process.is_some() {
                 sessions.probe(world, member);
             }
         }
-        world.after(TIMEOUTS_MAX * timeout, Phase::CutJudged);
+        world.after(patience, Phase::CutJudged);
     }
 
     /// From now on there must be a leader, and every running member must accept a write in time.
     pub fn require_service(&mut self, world: &mut World, sessions: &mut Sessions) {
         let led = world.members.alive().filter(|member| world.members[*member].leads()).count();
         // A hand-over to a member with a higher priority leaves the cluster without a leader for a moment.
-        let is_handing_over = world.yielded.is_some_and(|at| world.now < at + world.parameters.election);
+        let is_handing_over = world.yielded.is_some_and(|at| world.now < at + world.parameters.patience(1));
         if led == 0 && !is_handing_over {
             let text =
                 format!("no leader within {TIMEOUTS_MAX} election timeouts after all faults were healed");
@@ -294,7 +295,7 @@ impl LivenessChecks {
             sessions.probe(world, member);
             return;
         };
-        if world.now > since + TIMEOUTS_MAX * world.parameters.election {
+        if world.now > since + world.parameters.patience(TIMEOUTS_MAX) {
             let text = format!(
                 "has rejected every write for {TIMEOUTS_MAX} election timeouts, although \
                  all faults are healed"

@@ -67,10 +67,9 @@ pub(super) fn observe(world: &World, member: usize, record: impl FnOnce(&mut Obs
 pub(super) fn on_fault(world: &World, fault: &Fault) {
     world.trace.record(|recording| {
         let lane = fault.field("member").map_or(Lane::Cluster, |member| Lane::Member(member as usize));
-        let until = fault
-            .field("ms")
-            .filter(|ms| *ms > 0)
-            .map(|ms| (world.now + ms * MILLISECOND).min(world.outline.chaos_end));
+        let healed = if world.now > world.outline.chaos_end { Nanos::MAX } else { world.outline.chaos_end };
+        let until =
+            fault.field("ms").filter(|ms| *ms > 0).map(|ms| (world.now + ms * MILLISECOND).min(healed));
         let end = until.map_or_else(String::new, |until| format!(", until {}", words::seconds(until)));
         let mut text = fault.describe().after("fault: ");
         text.words += &end;

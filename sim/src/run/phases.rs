@@ -5,6 +5,7 @@ use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::situations::Situation;
 use crate::engine::text::{Text, about};
+use crate::faults::Fault;
 use crate::faults::operator::{Operator, move_without_announcement};
 use crate::faults::schedule::Schedule;
 use crate::member::world::World;
@@ -30,8 +31,9 @@ pub(super) struct Phases<'a> {
 impl Phases<'_> {
     pub fn begin(&mut self, phase: Phase) {
         let timeout = self.world.parameters.election;
+        let patience = self.world.parameters.patience(TIMEOUTS_MAX);
         // A move stops its member, so the cluster gets as much time after it as after a fault.
-        let alive_at = self.rooms.faults.script::<Operator>().moves_end + TIMEOUTS_MAX * timeout;
+        let alive_at = self.rooms.faults.script::<Operator>().moves_end + patience;
         if phase == Phase::Alive && self.world.now < alive_at {
             self.world.fault_counters.reached(Situation::MoveAfterHealing);
             return self.world.at(alive_at, phase);
@@ -45,9 +47,12 @@ impl Phases<'_> {
                 for client in &self.rooms.clients.all {
                     client.port.mailbox.borrow_mut().ends_watches = false;
                 }
-                let next = if self.schedule.standing_cut.is_some() { Phase::Cut } else { Phase::Healed };
-                let delay = if next == Phase::Cut { 4 * timeout + SECOND } else { 0 };
-                self.world.after(delay, next);
+                match self.schedule.standing_cut {
+                    // Only a settled cluster shows that a stall alone causes an election.
+                    Some(Fault::StallAll(_)) => self.world.after(patience, Phase::Cut),
+                    Some(_) => self.world.after(self.world.parameters.patience(4) + SECOND, Phase::Cut),
+                    None => self.world.after(0, Phase::Healed),
+                }
             }
             Phase::Cut => {
                 let fault = self.schedule.standing_cut.expect("only then is there such a phase");
@@ -64,7 +69,7 @@ impl Phases<'_> {
                 if self.rooms.liveness.since.take().is_some() {
                     heal(self.rooms, self.world);
                 }
-                self.world.after(TIMEOUTS_MAX * timeout, Phase::Alive);
+                self.world.after(patience, Phase::Alive);
             }
             Phase::Alive => {
                 self.world.log(|| "from now on, every member must serve");
@@ -72,7 +77,7 @@ impl Phases<'_> {
             }
             Phase::Accepted => {
                 self.rooms.liveness.term = self.world.members.max_term();
-                self.world.after(STEADY_TIMEOUTS * timeout, Phase::Steady);
+                self.world.after(self.world.parameters.patience(STEADY_TIMEOUTS), Phase::Steady);
             }
             Phase::Steady => self.check_steady(),
             Phase::Returning => {
@@ -89,7 +94,7 @@ impl Phases<'_> {
                     client.port.mailbox.borrow_mut().stopping = true;
                 }
                 self.rooms.liveness.converge_until =
-                    self.world.now + TIMEOUTS_MAX * timeout + self.world.parameters.max_wait;
+                    self.world.now + patience + self.world.parameters.max_wait;
                 self.world.after(SECOND, Phase::Converging);
             }
             Phase::Converging => self.converge(),
@@ -104,7 +109,7 @@ impl Phases<'_> {
             Phase::Judged => {
                 self.world.done = self.difference().is_none();
                 // Auto-compaction may have changed the leader's state in the meantime.
-                self.rooms.liveness.converge_until = self.world.now + TIMEOUTS_MAX * timeout;
+                self.rooms.liveness.converge_until = self.world.now + patience;
                 self.world.after(0, Phase::Converging);
             }
         }
@@ -134,7 +139,7 @@ impl Phases<'_> {
 
     /// Waits until all leases have expired and all members agree.
     fn converge(&mut self) {
-        let patience = TIMEOUTS_MAX * self.world.parameters.election + self.world.parameters.max_wait;
+        let patience = self.world.parameters.patience(TIMEOUTS_MAX) + self.world.parameters.max_wait;
         // Leases still expire by themselves, so the members keep changing.
         let views = self.world.members.alive().map(|member| &self.world.members.process(member).view);
         if views.max_by_key(|view| view.applied().index).is_some_and(|view| view.lease_count() > 0) {

@@ -235,6 +235,7 @@ impl Remains {
             short_log: first.short_log,
             authenticates: first.authenticates,
             mix: first.mix,
+            machines: first.machines,
 
             horizon: first.horizon,
             faults: first.faults.iter().filter(|item| item.fault == Fault::Tiny(Tiny {})).cloned().collect(),

@@ -35,8 +35,9 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use tokio::sync::oneshot;
 
-/// A run that has not ended by then is stuck.
+/// A run that has not ended by then is stuck. On slow machines, each of its phases takes longer.
 const WORLD_END: Nanos = 240 * SECOND;
+const WORLD_END_WRITES: Nanos = 80;
 /// More events than this in one millisecond mean an endless loop.
 const EVENTS_AT_ONCE_MAX: u64 = 200_000;
 
@@ -56,6 +57,8 @@ pub(crate) struct Simulation {
 #[derive(Debug, Default)]
 pub struct Outcomes {
     pub violation: Option<Violation>,
+    /// Why the run has ended without its final checks.
+    pub early_end: Option<&'static str>,
     pub hash: Hash128,
     pub operations: u64,
     pub completed: u64,
@@ -73,6 +76,7 @@ impl Outcomes {
     /// Adds the outcome of the world that continues after a quorum was lost at this time.
     fn add(&mut self, second: Self, loss: Nanos) {
         self.violation = self.violation.take().or(second.violation);
+        self.early_end = self.early_end.or(second.early_end);
         self.hash.mix_hash(second.hash);
         self.operations += second.operations;
         self.completed += second.completed;
@@ -173,6 +177,7 @@ impl Simulation {
         let open = open.map(|(op, _)| *op).collect();
         let outcomes = Outcomes {
             violation,
+            early_end: self.world.early_end,
             hash: self.world.trace.hash,
             operations: sessions.invoked,
             completed: sessions.completed,
@@ -230,7 +235,7 @@ impl Simulation {
         if found.is_some() || self.world.done || self.schedule.horizon.is_some_and(|end| at > end) {
             return ControlFlow::Break(found);
         }
-        if at > WORLD_END {
+        if at > WORLD_END + WORLD_END_WRITES * self.world.parameters.write_delay {
             return ControlFlow::Break(Some((Checker::Liveness, "the run does not end".into())));
         }
         ControlFlow::Continue(())

@@ -1,6 +1,7 @@
 //! The outline of a schedule.
 
 use crate::engine::clock::Nanos;
+use crate::setting::machines::Machines;
 use crate::setting::mix::Mix;
 use std::collections::BTreeSet;
 
@@ -15,6 +16,7 @@ pub struct Outline {
     /// All faults end at this time.
     pub chaos_end: Nanos,
     pub mix: Mix,
+    pub machines: Machines,
     pub authenticates: bool,
     /// The members change.
     pub reconfigures: bool,
@@ -25,8 +27,6 @@ pub struct Outline {
     pub has_slow_return: bool,
     pub loses_quorum: bool,
     pub measures_latency: bool,
-    /// A fault damages a row of a state store, or memory.
-    pub may_rot: bool,
     /// The drift of clocks that checks must tolerate, in millionths.
     pub drift_ppm: u64,
     /// The members that a fault may put beyond repair.

@@ -28,6 +28,8 @@ pub struct Parameters {
     pub wal: WalSettings,
     pub hub: HubLimits,
     pub workload: WorkloadShape,
+    /// See [`crate::setting::machines::Machines::write_delay`].
+    pub write_delay: Nanos,
     /// How long a client waits for a response.
     pub max_wait: Nanos,
     /// How many of a thousand requests have a deadline of their own, and how many are cancelled early.
@@ -45,6 +47,8 @@ pub struct Parameters {
     pub hides_removals: bool,
     /// Members are upgraded at some of their restarts, one after the other.
     pub upgrades: bool,
+    /// While there are faults, members purge their logs now and then, as `defrag` does.
+    pub purges_logs: bool,
     /// While there are faults, some reads of the log end early, as they do at an unreadable sector.
     pub fails_log_reads: bool,
     /// If false, a leader accepts membership changes that would cost it its quorum.
@@ -168,6 +172,7 @@ impl Parameters {
             wal,
             hub,
             workload,
+            write_delay: outline.machines.write_delay(),
             max_wait: 5_000 * MILLISECOND,
             deadline_permille: rng.between(0, 200),
             cancel_permille: rng.between(0, 60),
@@ -178,6 +183,7 @@ impl Parameters {
             // Runs with membership changes have no upgrade, because a member that joins after it would need
             // the newer release, too.
             upgrades: seed % 28 >= 25 && !outline.reconfigures,
+            purges_logs: seed % 11 == 10,
             fails_log_reads: matches!(seed % 28, 23 | 24),
             strict_reconfig: seed.is_multiple_of(2),
             small_knobs: small_knobs(apart(46)),
@@ -191,7 +197,32 @@ impl Parameters {
         if tiny {
             parameters.tighten(apart(5));
         }
+        if parameters.write_delay > 0 {
+            parameters.slow_down();
+        }
         parameters
+    }
+
+    /// The time for work that takes this many election timeouts on fast machines, such as a start, an election,
+    /// a snapshot and a write in a row.
+    pub const fn patience(&self, timeouts: Nanos) -> Nanos {
+        timeouts * self.election + 4 * self.write_delay
+    }
+
+    /// How much later than usual an entry may be applied that the leader appends by itself.
+    pub const fn lateness(&self) -> Nanos {
+        2 * (self.apply_stall + self.write_delay)
+    }
+
+    /// Gives requests the time that slow machines need, and lifts the limits that would overload them.
+    fn slow_down(&mut self) {
+        let (roomy, delay) = (LeaseLimits::default(), Duration::from_nanos(self.write_delay));
+        self.max_wait += 2 * self.write_delay;
+        self.member.request_timeout += 2 * delay;
+        self.member.leases.checkpoint_interval += delay;
+        self.member.leases.checkpoint_leases = roomy.checkpoint_leases;
+        self.member.leases.pending_expiries = roomy.pending_expiries;
+        self.limits.forward_window = Limits::default().forward_window;
     }
 
     /// Makes windows, batches, segments and slices tiny, so that every limit is reached.

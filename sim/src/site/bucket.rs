@@ -1,20 +1,22 @@
 //! A model of the place of a backup. Its retention is as short as possible: a branch keeps only its newest state.
 
 use super::Checked;
-use super::machine::{BUMP, Disk, Flags, Machine, WAL, keys, seed};
+use super::machine::{Disk, Flags, Machine, WAL, keys, seed};
 use super::process::View;
 use crate::checks::inspection::through_snapshot;
 use crate::engine::checker::Checker;
 use crate::engine::randomness::Rng;
 use quorate_core::cluster::backup::{Branch, Refusal, Writer, admit, bump_beyond, is_stale, newest};
+use quorate_core::cluster::revisions::{BUMP, stored_bump};
+use quorate_core::cluster::start::check_restored;
 use quorate_core::member::LogInput;
-use quorate_core::types::{ClusterId, LineageId, LogId, LogIndex, StateNumber};
+use quorate_core::types::{ClusterId, LineageId, LogId, LogIndex, Revision, StateNumber};
 use quorate_core::wal::{BOOTSTRAP_TERM, Identity, Planner, Record, bootstrap_entries};
 use quorate_etcd::Destination;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Bucket {
     branches: Vec<Branch>,
     states: BTreeMap<Option<LineageId>, Arc<View>>,
@@ -32,7 +34,7 @@ impl Bucket {
     pub fn save(&mut self, machine: &mut Machine) -> Checked {
         let owner = machine.flags.plan().cluster;
         let Some(process) =
-            machine.process().filter(|own| own.is_ready && own.leads() && !self.is_unreachable)
+            machine.process().filter(|own| own.is_announced && own.leads() && !self.is_unreachable)
         else {
             return Ok(());
         };
@@ -54,6 +56,7 @@ impl Bucket {
             }
             return Ok(());
         }
+        process.readiness.on_backup_checked();
         if has_last_change == Some(false) {
             return Err((Checker::LastCopy, format!("{} prunes saved keys that it lacks", machine.flags)));
         }
@@ -70,12 +73,18 @@ impl Bucket {
 }
 
 /// The disk that `--restore-from` writes. `None` if it needs an operator.
-pub(super) fn restore(buckets: &[Bucket], flags: &Flags, rng: &mut Rng) -> Option<Disk> {
+pub(super) fn restore(
+    buckets: &[Bucket],
+    flags: &Flags,
+    replaces: Option<Revision>,
+    rng: &mut Rng,
+) -> Option<Disk> {
     let (source, owner) = (&buckets[flags.restore_from?], flags.plan().cluster);
     let [branch] = newest(&source.branches, Some(owner))[..] else { return None };
     if flags.backup_to.is_some_and(|target| is_stale(branch, &buckets[target].branches, Some(owner))) {
         return None;
     }
+    replaces.map_or(Ok(()), |kept| check_restored(kept, branch.last)).ok()?;
     let (entries, configuration) = bootstrap_entries(&flags.founders());
     let to = Destination {
         applied: LogId { term: BOOTSTRAP_TERM.next(), index: LogIndex(entries.len() as u64) },
@@ -83,7 +92,7 @@ pub(super) fn restore(buckets: &[Bucket], flags: &Flags, rng: &mut Rng) -> Optio
         attributes: [].into(),
         removed: [].into(),
         forks: branch.lineage.restored_at(branch.last),
-        bump_revision: bump_beyond(&source.branches, branch.last, BUMP),
+        bump_revision: stored_bump(bump_beyond(&source.branches, branch.last, BUMP)),
         mark_compacted: true,
     };
     let view = &source.states[&branch.lineage.id];

@@ -1,7 +1,7 @@
 //! Connections between machines. A hello goes to an address, and reaches any process that runs there.
 
 use super::machine::{Machine, Run};
-use quorate_core::cluster::admission::{Channel, PeerIdentity};
+use quorate_core::cluster::admission::{Channel, Dismissal, PeerIdentity};
 use quorate_core::consensus::Envelope;
 use quorate_core::member::LogInput;
 use quorate_core::types::Monotonic;
@@ -90,13 +90,15 @@ impl Links {
 
 /// Returns the identity of the receiver if both sides admit each other.
 fn greet([sender, receiver]: [&mut Machine; 2], hello: &Hello, now: Monotonic) -> Option<PeerIdentity> {
-    if let Run::Applying(applicant, _) = &mut receiver.run {
-        applicant.on_hello(hello.peer_urls.clone());
+    if let Run::Applying(own) = &mut receiver.run {
+        own.applicant.on_hello(hello.peer_urls.clone());
     }
     let (sender, receiver) = (sender.process()?, receiver.process().filter(|own| own.log.is_open())?);
     let (peer, roster) = (receiver.identity(), receiver.roster());
     let admitted = receiver.admission.check(&hello.from, &hello.peer_urls, &roster, now);
-    if admitted.as_ref().is_err_and(|error| hello.supersedes(peer.member, &roster, error)) {
+    if roster.yields_to(peer.member, &hello.from, &hello.peer_urls) {
+        receiver.inbox.push(LogInput::Dismissed(Dismissal::FoundedBeside(hello.from.member)));
+    } else if admitted.as_ref().is_err_and(|error| hello.supersedes(peer.member, &roster, error)) {
         receiver.inbox.push(LogInput::Superseded);
     }
     hello

@@ -1,27 +1,33 @@
-//! A machine: its flags, its disk, and the start of its process.
+//! A machine: its flags, its disk, and the chores of its process.
 
-use super::bucket::{Bucket, restore};
-use super::process::{End, Process, View};
-use super::{Checked, ELECTION_TIMEOUT};
+use super::Checked;
+use super::hardware::Hardware;
+use super::process::{Process, View};
+use super::start::Applying;
 use crate::engine::checker::Checker;
 use crate::engine::randomness::Rng;
-use quorate_core::cluster::auto_join::{Applicant, Application, Plan, graduation, seat};
+use quorate_core::cluster::auto_join::{Plan, graduation, is_beyond_repair, seat};
 use quorate_core::cluster::joining::Place;
-use quorate_core::cluster::start::first_members;
+use quorate_core::cluster::lineage::NewLineage;
+use quorate_core::cluster::revisions::bump_of_recovery;
+use quorate_core::cluster::start::{
+    Breakage, Data, LogFound, MemberData, Start, StartFlags, StateFound, Task, decide, first_members,
+    newest_members,
+};
 use quorate_core::cluster::survivors::continue_alone;
-use quorate_core::command::{Command, MemberAttributes, Put, Range};
-use quorate_core::machine::{Machine as State, MachineLimits, MachineSettings, stored_applied};
+use quorate_core::command::{Command, Put, Range};
+use quorate_core::machine::{
+    Machine as State, MachineLimits, MachineSettings, stored_applied, stored_revision,
+};
 use quorate_core::member::Body;
-use quorate_core::types::{ClusterId, KeyRange, LineageId, LogIndex, MemberId, Now};
-use quorate_core::wal::{Identity, Planner, Recovered, Recovery, WalSettings, bootstrap_entries};
+use quorate_core::types::{ClusterId, KeyRange, LogIndex, MemberId, Now};
+use quorate_core::wal::{Identity, Recovered, Recovery, WalSettings};
 use quorate_testkit::MemoryStore;
 use quorate_testkit::disk::SimDisk;
 use rand_core::RngCore as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const WAL: WalSettings = WalSettings { segment_bytes: 16 << 10, spare_segments: 0 };
-/// The revisions that a restore or a recovery skips.
-pub(super) const BUMP: i64 = 1_000_000;
 
 #[derive(Clone, derive_more::Display)]
 #[display("{name} of {tenant} at {url}")]
@@ -32,15 +38,37 @@ pub(super) struct Flags {
     pub listed: BTreeMap<String, String>,
     pub token: &'static str,
     pub auto_join: bool,
+    pub is_forced: bool,
     pub backup_to: Option<usize>,
     pub restore_from: Option<usize>,
     /// The owner of the clients. No member knows it. A tenant may read the keys of each prefix of its name.
     pub tenant: &'static str,
+    /// `None`: memory and disk are unlimited.
+    pub hardware: Option<Hardware>,
 }
 
 impl Flags {
     pub fn founder(&self) -> MemberId {
         self.id_at(&self.url)
+    }
+
+    pub fn identity(&self) -> Identity {
+        Identity { cluster: self.plan().cluster, member: self.founder() }
+    }
+
+    /// The names and URLs of the other listed members.
+    pub fn others(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.listed.iter().filter(|(name, _)| **name != self.name)
+    }
+
+    pub fn for_start(&self) -> StartFlags {
+        StartFlags {
+            auto_join: self.auto_join,
+            is_existing: false,
+            restores: self.restore_from.is_some(),
+            is_forced: self.is_forced,
+            is_sole: self.listed.len() == 1,
+        }
     }
 
     fn id_at(&self, url: &str) -> MemberId {
@@ -66,14 +94,41 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    fn read_log(&self, rng: &mut Rng) -> Option<Recovered> {
+    pub fn read_log(&self, rng: &mut Rng) -> Option<Recovered> {
         let applied = stored_applied(&self.store).expect("the disk works").unwrap_or_default();
-        let log = self.log.recover(Recovery::new(applied.index, WAL, seed(rng))).ok();
-        log.filter(|log| log.planner.end().index > LogIndex(0))
+        self.log.recover(Recovery::new(applied.index, WAL, seed(rng))).ok()
+    }
+
+    /// A disk may lack its log, but has no damage.
+    pub fn inspect(&self, rng: &mut Rng) -> Data {
+        let Some(log) = self.read_log(rng) else {
+            let state = StateFound::of(Ok(stored_applied(&self.store).expect("the disk works")), None);
+            let Start::Reject(error) = decide(LogFound::Missing, state, false) else { return Data::Empty };
+            return Data::Broken(Breakage {
+                error,
+                is_beyond_repair: is_beyond_repair(error, None),
+                revision: stored_revision(&self.store).ok(),
+                text: "the log is missing".into(),
+            });
+        };
+        let identity = log.identity.clone();
+        if log.planner.end().index == LogIndex(0) {
+            Data::Joining(identity)
+        } else if log.holds_only_bootstrap() {
+            Data::Founding(identity)
+        } else {
+            let members =
+                newest_members(&log, self.open_state(&log).configuration()).cloned().unwrap_or_default();
+            Data::Member(MemberData { identity, members, outdated: None })
+        }
     }
 
     pub fn open_state(&self, log: &Recovered) -> State<MemoryStore> {
-        let (member, limits) = (log.identity.member, MachineLimits::default());
+        self.open_state_with(log, MachineLimits::default())
+    }
+
+    fn open_state_with(&self, log: &Recovered, limits: MachineLimits) -> State<MemoryStore> {
+        let member = log.identity.member;
         State::open(MachineSettings { member, incarnation: log.incarnation, limits }, self.store.clone())
             .expect("the disk works")
     }
@@ -84,10 +139,11 @@ impl Disk {
     }
 
     /// `quorate recover --yes`.
-    pub fn recover(&mut self, rng: &mut Rng) {
+    pub fn recover(&mut self, now: Now, rng: &mut Rng) {
         let mut log = self.read_log(rng).expect("the member has served");
         let state = self.open_state(&log);
-        continue_alone(&mut log, &state, None, BUMP, rng.lineage()).expect("the member has its state");
+        let bump = bump_of_recovery(&log, &state, None, now.wall);
+        continue_alone(&mut log, &state, None, bump, rng.lineage()).expect("the member has its state");
         self.write(&mut log);
     }
 }
@@ -98,15 +154,19 @@ pub(super) fn seed(rng: &mut Rng) -> [u8; 32] {
     seed
 }
 
+pub(super) fn all_keys() -> KeyRange {
+    KeyRange { key: "\0".into(), end: "\0".into() }
+}
+
 pub(super) fn keys(view: &View) -> BTreeSet<String> {
-    let all = Range { range: KeyRange { key: "\0".into(), end: "\0".into() }, ..Range::default() };
+    let all = Range { range: all_keys(), ..Range::default() };
     let found = view.range(&all).map(|reply| reply.kvs).unwrap_or_default();
     found.iter().map(|kv| String::from_utf8_lossy(&kv.key()).into_owned()).collect()
 }
 
 pub(super) enum Run {
     Stopped,
-    Applying(Applicant, Box<Application>),
+    Applying(Box<Applying>),
     Member(Box<Process>),
 }
 
@@ -127,96 +187,42 @@ impl Machine {
         urls.contains(&self.flags.url) && !matches!(self.run, Run::Stopped)
     }
 
-    pub fn start(&mut self, now: Now, rng: &mut Rng) {
-        match self.disk.read_log(rng) {
-            Some(log) => self.run_on(log, None, now, rng),
-            None if self.flags.auto_join => self.begin_application(None, now, rng),
-            None => self.found_empty(now, rng),
-        }
-    }
-
-    fn run_on(&mut self, log: Recovered, place: Option<Place>, now: Now, rng: &mut Rng) {
+    pub fn run_on(&mut self, log: Recovered, place: Option<Place>, now: Now, rng: &mut Rng) {
         let members =
             first_members(&log).cloned().or(place.map(|place| place.configuration)).unwrap_or_default();
-        let state = self.disk.open_state(&log);
+        let limits = self.flags.hardware.map(Hardware::machine_limits).unwrap_or_default();
+        let state = self.disk.open_state_with(&log, limits);
         self.run = Run::Member(Box::new(Process::open(log, state, members, &self.flags, now, rng)));
     }
 
-    /// `lineage`: that of the data on the disk.
-    pub fn begin_application(&mut self, lineage: Option<LineageId>, now: Now, rng: &mut Rng) {
-        let Flags { name, url, listed, token, .. } = &self.flags;
-        let others = || listed.iter().filter(|(other, _)| *other != name);
-        let application = Application {
-            member: MemberId(rng.stream().next_u64()),
-            name: name.clone(),
-            peer_urls: vec![url.clone()],
-            token: (*token).into(),
-            planned: self.flags.plan().cluster,
-            listed: others().map(|(name, url)| seat(name, url)).collect(),
-            lineage,
-        };
-        let plan = self.disk.log.segments().is_empty().then(|| self.flags.plan());
-        let contacts = others().map(|(_, url)| vec![url.clone()]).collect();
-        let applicant = Applicant::new(application.member, contacts, plan, ELECTION_TIMEOUT, now.monotonic);
-        self.run = Run::Applying(applicant, Box::new(application));
-    }
-
-    pub fn join(&mut self, place: Place, now: Now, rng: &mut Rng) {
-        self.disk = Disk::default();
-        let mut log = Planner::bootstrap(place.identity.clone(), Vec::new(), WAL, seed(rng));
-        log.learn_lineage(place.lineage);
-        self.run_on(log, Some(place), now, rng);
-    }
-
-    /// Returns a line for the report.
-    pub fn found(&mut self, buckets: &[Bucket], now: Now, rng: &mut Rng) -> &'static str {
-        if self.flags.restore_from.is_none() {
-            self.found_empty(now, rng);
-            "founds a cluster"
-        } else if let Some(disk) = restore(buckets, &self.flags, rng) {
-            self.disk = disk;
-            self.start(now, rng);
-            "restores the backup"
-        } else {
-            self.run = Run::Stopped;
-            "refuses to restore the backup"
-        }
-    }
-
-    fn found_empty(&mut self, now: Now, rng: &mut Rng) {
-        let identity = Identity { cluster: self.flags.plan().cluster, member: self.flags.founder() };
-        let entries = bootstrap_entries(&self.flags.founders()).0;
-        self.run_on(Planner::bootstrap(identity, entries, WAL, seed(rng)), None, now, rng);
-    }
-
-    /// A supervisor starts a removed member again.
-    pub fn on_end(&mut self, end: &End, now: Now, rng: &mut Rng) {
-        let lineage = self.process().and_then(|process| process.identity().lineage);
-        self.run = Run::Stopped;
-        if self.flags.auto_join && !matches!(end, End::Error(_)) {
-            self.begin_application(lineage, now, rng);
-        }
-    }
-
-    /// The next of the requests with which a member gets ready, and later confirms its log.
+    /// The next task with which a member gets ready. Later, it confirms its log.
     pub fn do_chores(&mut self, now: Now, rng: &mut Rng) {
         let Run::Member(process) = &mut self.run else { return };
         let (view, own) = (process.view.clone(), process.identity());
-        let (member, members) = (own.member, view.members());
-        if !own.has_leader || own.fresh {
+        if !own.has_leader {
             return;
         }
-        let is_named = members.iter().any(|known| known.id == member && !known.name.is_empty());
-        let attributes = MemberAttributes { member, name: self.flags.name.clone(), client_urls: Vec::new() };
-        let command = (view.import_check().map(|check| check.next_command(member, "key".into())))
-            .or_else(|| view.lineage().draw(rng.lineage()))
-            .or((!is_named).then_some(Command::Publish(attributes)));
-        process.is_ready = command.is_none() && view.configuration().is_voter(member);
+        let lineage = NewLineage { began: now.wall, ..rng.lineage() };
+        match process.readiness.next(&view, own.fresh, now.monotonic, lineage, "key".into()) {
+            Task::Compare(command) => process.propose(&command),
+            Task::Read => process.read(),
+            Task::Announce(commands) => commands.iter().for_each(|command| process.propose(command)),
+            Task::CreateUsers => unreachable!("no machine has --users-file"),
+            Task::ConfirmLog => process.is_announced = true,
+            Task::Graduate => {
+                if let Some(change) = graduation(own.member, &view.members(), self.flags.listed.len()) {
+                    process.request(Body::Reconfigure(change));
+                }
+            }
+            Task::CheckBackup if view.is_superseded() => process.readiness.on_backup_checked(),
+            Task::CheckBackup | Task::Wait => {}
+            Task::Serve => process.is_ready = true,
+        }
         let durable = process.log.status().durable;
-        if let Some(command) = command.or_else(|| process.own_log.confirm(&view, durable, now.monotonic)) {
+        if process.is_announced
+            && let Some(command) = process.own_log.confirm(&view, durable, now.monotonic)
+        {
             process.propose(&command);
-        } else if let Some(change) = graduation(member, &members, self.flags.listed.len()) {
-            process.request(Body::Reconfigure(change));
         }
     }
 

@@ -1,11 +1,13 @@
 //! The process of a member. Each turn runs both halves until they rest, and the disk answers at once.
 
+use super::hardware::Hardware;
 use super::machine::{Disk, Flags, keys, seed};
 use super::{ELECTION_TIMEOUT, TICK};
 use crate::engine::randomness::Rng;
 use quorate_core::cluster::admission::{Addresses, Admission, Announced, OwnLog, PeerIdentity, Roster};
+use quorate_core::cluster::start::{Duties, Readiness};
 use quorate_core::cluster::{auto_join::token_checksum, lineage::of_data};
-use quorate_core::command::{Command, Reply, prepare};
+use quorate_core::command::{Command, MemberAttributes, Reply, RequestError, prepare};
 use quorate_core::consensus::{Configuration, Envelope, Limits, Settings};
 use quorate_core::kv::auth::Caller;
 use quorate_core::machine::Machine;
@@ -36,6 +38,11 @@ pub(super) enum End {
 pub(super) struct Turn {
     pub sent: Vec<Envelope>,
     pub has_acknowledged: bool,
+    pub replies: Vec<(LocalRequestId, Result<(), RequestError>)>,
+    /// The size of the new rows in the state store.
+    pub written_bytes: u64,
+    /// The memory of both states at the moment when a snapshot was opened.
+    pub installing_bytes: u64,
     pub end: Option<End>,
 }
 
@@ -46,13 +53,20 @@ pub(super) struct Process {
     pub admission: Admission,
     pub addresses: Addresses,
     pub own_log: OwnLog,
+    pub readiness: Readiness,
+    /// The linearizable reads of [`Self::readiness`].
+    reads: Vec<LocalRequestId>,
+    /// Whether its state is current, and names it.
+    pub is_announced: bool,
     /// Whether it serves clients.
     pub is_ready: bool,
     state: StateHalf<MemoryStore>,
     state_inbox: Vec<StateInput<MemoryStore>>,
     identity: PeerIdentity,
     announced: Announced,
-    received: MemoryStore,
+    pub received: MemoryStore,
+    /// Whether [`Disk::keys`] is kept up to date. That reads all keys at each revision.
+    lists_keys: bool,
     persisted: BatchNumber,
     requests: u64,
 }
@@ -72,6 +86,11 @@ impl Process {
         let (announced, own_log) =
             (Announced::in_log(&log), OwnLog::new(member, log.planner.end(), now.monotonic));
         let token = flags.auto_join.then(|| token_checksum(flags.token));
+        let checks_backup = flags.backup_to.is_some() && announced.lineage.is_some();
+        let readiness = Readiness::new(
+            MemberAttributes { member, name: flags.name.clone(), client_urls: Vec::new() },
+            Duties { creates_users: false, graduates: true, checks_backup },
+        );
         let settings = Settings {
             member,
             incarnation,
@@ -90,6 +109,7 @@ impl Process {
             snapshot: SnapshotLimits { retry: ELECTION_TIMEOUT / 2, ..SnapshotLimits::default() },
             ..MemberSettings::default()
         };
+        let halves = flags.hardware.into_iter().fold(halves, Hardware::settings);
         let (log, state) = member::open(settings, halves, log, members, machine, now);
         Self {
             log,
@@ -98,6 +118,9 @@ impl Process {
             admission: Admission::new(cluster, member, ELECTION_TIMEOUT).with_token(token),
             addresses: Addresses::new(member, vec![flags.url.clone()]),
             own_log,
+            readiness,
+            reads: Vec::new(),
+            is_announced: false,
             is_ready: false,
             state,
             state_inbox: Vec::new(),
@@ -112,6 +135,7 @@ impl Process {
             },
             announced,
             received: MemoryStore::default(),
+            lists_keys: flags.hardware.is_none(),
             persisted: BatchNumber::default(),
             requests: 0,
         }
@@ -141,10 +165,19 @@ impl Process {
         self.request(Body::Propose(prepare(Caller::Anonymous, command)));
     }
 
+    pub fn read(&mut self) {
+        self.request(Body::Read);
+        self.reads.push(self.last_request());
+    }
+
     pub fn request(&mut self, body: Body) {
         self.requests += 1;
         let local_id = LocalRequestId(self.requests);
         self.inbox.push(LogInput::Client(Request { local_id, deadline: None, require_leader: true, body }));
+    }
+
+    pub const fn last_request(&self) -> LocalRequestId {
+        LocalRequestId(self.requests)
     }
 
     pub fn turn(&mut self, now: Now, disk: &mut Disk) -> Turn {
@@ -155,6 +188,9 @@ impl Process {
             self.run_log(now, disk, &mut turn);
             self.run_state(now, disk, &mut turn);
             if self.inbox.is_empty() && self.state_inbox.is_empty() && !self.state.has_committed() {
+                if turn.replies.iter().any(|(id, reply)| reply.is_ok() && self.reads.contains(id)) {
+                    self.readiness.on_read();
+                }
                 return turn;
             }
         }
@@ -183,7 +219,8 @@ impl Process {
                 LogEffect::Event(MemberEvent::Removed) => turn.end = Some(End::Removed),
                 LogEffect::Event(MemberEvent::Outdated(_)) => turn.end = Some(End::Outdated),
                 LogEffect::Fatal(reason) => turn.end = Some(End::Error(reason)),
-                LogEffect::Wal(WalWork::Prepare { .. }) | LogEffect::Event(_) | LogEffect::Reply(..) => {}
+                LogEffect::Reply(id, reply, _) => turn.replies.push((id, reply.map(drop))),
+                LogEffect::Wal(WalWork::Prepare { .. }) | LogEffect::Event(_) => {}
             }
         }
     }
@@ -195,30 +232,37 @@ impl Process {
         for effect in effects {
             match effect {
                 StateEffect::Store(work) => {
-                    let done = self.store(work, &mut disk.store);
+                    let done = self.store(work, &mut disk.store, turn);
                     self.state_inbox.extend(done.map(StateInput::Store));
                 }
                 StateEffect::Publish(view) => {
-                    if view.revision() != self.view.revision() {
+                    if self.lists_keys && view.revision() != self.view.revision() {
                         disk.keys.extend(keys(&view));
                     }
                     self.view = view;
                 }
-                StateEffect::Reply(_, Ok(MemberReply::Applied(Reply::Put(_))), _) => {
-                    turn.has_acknowledged = true
+                StateEffect::Reply(id, reply, _) => {
+                    turn.has_acknowledged |= matches!(reply, Ok(MemberReply::Applied(Reply::Put(_))));
+                    turn.replies.push((id, reply.map(drop)));
                 }
                 StateEffect::ReadChunk(read) => self.state_inbox.push(StateInput::ChunkRead(read.run())),
                 StateEffect::Log(message) => self.inbox.push(LogInput::State(message)),
                 StateEffect::Fatal(reason) => turn.end = Some(End::Error(reason)),
-                StateEffect::Reply(..) | StateEffect::Snapshot(_) | StateEffect::Digest(_) => {}
+                StateEffect::Snapshot(_) | StateEffect::Digest(_) => {}
             }
         }
     }
 
-    fn store(&mut self, work: StoreWork, store: &mut MemoryStore) -> Option<StoreDone<MemoryStore>> {
+    fn store(
+        &mut self,
+        work: StoreWork,
+        store: &mut MemoryStore,
+        turn: &mut Turn,
+    ) -> Option<StoreDone<MemoryStore>> {
         Some(match work {
             StoreWork::Persist { number, batch, .. } => {
                 store.write(&batch);
+                turn.written_bytes += batch.bytes as u64;
                 self.persisted = number;
                 StoreDone::Persisted { number, reader: store.clone() }
             }
@@ -233,10 +277,19 @@ impl Process {
             }
             StoreWork::SyncState { .. } => StoreDone::StateStored { reader: self.received.clone() },
             StoreWork::SwitchState { .. } => {
+                turn.installing_bytes =
+                    self.view.state_size().memory_bytes + self.state.view().state_size().memory_bytes;
                 (*store, self.persisted) = (take(&mut self.received), BatchNumber::default());
                 StoreDone::Switched
             }
-            StoreWork::Clean(_) | StoreWork::DropState { .. } => return None,
+            StoreWork::Clean(cleaning) => {
+                store.clean(cleaning);
+                StoreDone::Cleaned { reader: store.clone() }
+            }
+            StoreWork::DropState { .. } => {
+                self.received = MemoryStore::default();
+                return None;
+            }
         })
     }
 }

@@ -1,6 +1,7 @@
 //! The accidents and mistakes at a site. A run founds the cluster "production", and then has several of them in a row.
 //! Each story ends with the repair that the errors advise.
 
+use super::first_steps::{forced_beside_majority, late_log_volume, one_file_twice, two_empty_disks};
 use super::machine::{Disk, Flags, Run};
 use super::{Checked, Site};
 use crate::engine::checker::Checker;
@@ -9,10 +10,10 @@ use quorate_core::types::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const PRODUCTION: &str = "production";
-const ALL: [usize; 3] = [0, 1, 2];
+pub(super) const ALL: [usize; 3] = [0, 1, 2];
 const STORIES_MAX: u64 = 3;
 /// Ten election timeouts, in which the members can notice a situation.
-const NOTICE_TICKS: u64 = 100;
+pub(super) const NOTICE_TICKS: u64 = 100;
 /// These fill more than a segment of the WAL.
 const OUTGROWING_PUTS: u64 = 300;
 
@@ -28,7 +29,7 @@ pub(super) fn tell(site: &mut Site) -> Checked {
         site.start(&ALL)?;
     }
     site.serve(&ALL)?;
-    let stories: [Story; 11] = [
+    let stories: [Story; 15] = [
         lost_disk,
         outdated_list,
         recycled_address,
@@ -40,6 +41,10 @@ pub(super) fn tell(site: &mut Site) -> Checked {
         recovery,
         drill,
         restore,
+        two_empty_disks,
+        forced_beside_majority,
+        late_log_volume,
+        one_file_twice,
     ];
     for _ in 0..site.rng.between(1, STORIES_MAX) {
         site.rng.pick(&stories)(site)?;
@@ -49,7 +54,13 @@ pub(super) fn tell(site: &mut Site) -> Checked {
 }
 
 /// Adds a machine for each letter of `names`, at consecutive addresses.
-fn plan(site: &mut Site, tenant: &'static str, token: &'static str, names: &str, first: usize) -> Vec<usize> {
+pub(super) fn plan(
+    site: &mut Site,
+    tenant: &'static str,
+    token: &'static str,
+    names: &str,
+    first: usize,
+) -> Vec<usize> {
     let listed =
         BTreeMap::from_iter(names.chars().zip(first..).map(|(name, at)| (name.into(), format!("host{at}"))));
     let flags = |(name, url)| Flags {
@@ -58,9 +69,11 @@ fn plan(site: &mut Site, tenant: &'static str, token: &'static str, names: &str,
         listed: listed.clone(),
         token,
         auto_join: true,
+        is_forced: false,
         backup_to: None,
         restore_from: None,
         tenant,
+        hardware: None,
     };
     listed.clone().into_iter().map(|member| site.add(flags(member))).collect()
 }
@@ -79,13 +92,13 @@ fn mount_all(site: &mut Site, disks: [Disk; 3]) -> [Disk; 3] {
     previous
 }
 
-fn restart_on(site: &mut Site, at: usize, disk: Disk) -> Checked {
+pub(super) fn restart_on(site: &mut Site, at: usize, disk: Disk) -> Checked {
     site.mount(at, disk);
     site.start(&[at])
 }
 
 /// Returns keys that the backup of production has.
-fn wait_for_backup(site: &mut Site) -> Result<BTreeSet<String>, (Checker, String)> {
+pub(super) fn wait_for_backup(site: &mut Site) -> Result<BTreeSet<String>, (Checker, String)> {
     let (keys, place) =
         (site.machines[0].disk.keys.clone(), site.machines[0].flags.backup_to.expect("is set"));
     site.serve(&ALL)?;
@@ -95,10 +108,15 @@ fn wait_for_backup(site: &mut Site) -> Result<BTreeSet<String>, (Checker, String
 }
 
 /// These machines can know that `keys` exist. After a short time, they must have them, or acknowledge no put.
-fn have_or_refuse(site: &mut Site, machines: &[usize], keys: &BTreeSet<String>) -> Checked {
+pub(super) fn have_or_refuse(site: &mut Site, machines: &[usize], keys: &BTreeSet<String>) -> Checked {
     site.pass(NOTICE_TICKS)?;
     machines.iter().for_each(|at| site.machines[*at].acknowledged = 0);
     site.pass(NOTICE_TICKS / 2)?;
+    check_writers(site, machines, keys)
+}
+
+/// Each machine that has acknowledged a put must have `keys`.
+fn check_writers(site: &Site, machines: &[usize], keys: &BTreeSet<String>) -> Checked {
     for machine in machines.iter().map(|at| &site.machines[*at]).filter(|machine| machine.acknowledged > 0) {
         if let Some(key) = keys.difference(&machine.disk.keys).next() {
             return Err((
@@ -285,8 +303,11 @@ fn outgrow_log(site: &mut Site, machines: &[usize]) -> Checked {
 fn go_back(site: &mut Site, old: [Disk; 3]) -> Checked {
     let keys = wait_for_backup(site)?;
     let newest = mount_all(site, old);
+    // The backup answers, so the members must not accept a single write.
+    ALL.iter().for_each(|at| site.machines[*at].acknowledged = 0);
     site.start(&ALL)?;
-    have_or_refuse(site, &ALL, &keys)?;
+    site.pass(NOTICE_TICKS * 3 / 2)?;
+    check_writers(site, &ALL, &keys)?;
     mount_all(site, newest);
     site.start(&ALL)
 }
@@ -299,7 +320,7 @@ fn recovery(site: &mut Site) -> Checked {
         site.serve(&[1, 2])?;
     }
     site.stop(&[1, 2]);
-    site.machines[0].disk.recover(&mut site.rng);
+    site.machines[0].disk.recover(site.now, &mut site.rng);
     let moves_backup = site.machines[0].flags.backup_to == Some(0) && site.rng.permille(500);
     if moves_backup {
         set(site, |flags| flags.backup_to = Some(1));

@@ -1,6 +1,7 @@
 //! Measures etcd and Quorate in turns, and writes one report: [`kubernetes`], [`speed`], [`footprint`],
-//! [`large`] and [`never_stops`]. docs/testing/benchmark-method.md describes the method.
+//! [`large`], [`bad_machines`] and [`never_stops`]. docs/testing/benchmark-method.md describes the method.
 
+mod bad_machines;
 mod console;
 mod disk;
 mod etcd_tool;
@@ -50,12 +51,17 @@ pub struct Options {
     /// Run everything at tiny sizes. This shows that every row works; the figures mean nothing.
     #[arg(long)]
     smoke: bool,
-    /// Sections of the report to measure. "large" and "little-memory" need root.
+    /// Sections of the report to measure. "large", "little-memory" and the row bad-memory of "bad-machines" need
+    /// root.
     #[arg(
         long,
         value_delimiter = ',',
         default_value = "kubernetes,speed,footprint,never-stops",
-        default_value_if("smoke", "true", "kubernetes,speed,footprint,large,never-stops,little-memory")
+        default_value_if(
+            "smoke",
+            "true",
+            "kubernetes,speed,footprint,large,never-stops,little-memory,bad-machines"
+        )
     )]
     sections: Vec<Section>,
     /// Measure only these rows, such as put-100,backup. "put" selects all rows that begin with "put-". With
@@ -71,8 +77,8 @@ pub struct Options {
     /// Number of rounds, each with one run for each server [default: 3 for speed rows, 100 for large, else 1]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: Option<u16>,
-    /// Duration of one run [default: 2 for speed rows, 0.3 for large, 60 or 660 for the loads of kubernetes].
-    /// A row "table" does 2,000 writes for each of these seconds, as fast as it can.
+    /// Duration of one run [default: 2 for speed rows, 0.3 for large, 60 or 660 for the loads of kubernetes, 80
+    /// for bad-machines]. A row "table" does 2,000 writes for each of these seconds, as fast as it can.
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
     /// Duration of the never-stops events that have no end of their own, such as stalled watches.
@@ -96,7 +102,8 @@ pub struct Options {
     /// Measure nothing, and make one report of these JSON files. Rows of later files replace earlier ones.
     #[arg(long, num_args = 1.., value_name = "JSON")]
     merge: Vec<PathBuf>,
-    /// Also replace the benchmark page of the manual and its charts. With --merge and one file, publishes an
+    /// Also replace the benchmark page of the manual and its charts. The section "bad-machines" has a part
+    /// of its own, and a run replaces only the parts that it has measured. With --merge and one file, publishes an
     /// earlier run.
     #[arg(long, conflicts_with_all = ["smoke", "v2", "secure", "before", "without_etcd"])]
     publish: bool,
@@ -126,6 +133,7 @@ enum Section {
     Large,
     NeverStops,
     LittleMemory,
+    BadMachines,
 }
 
 fn seconds(text: &str) -> Result<Duration> {
@@ -158,7 +166,7 @@ impl Options {
 
     fn check_rows(&self) -> Result<()> {
         let ids = kubernetes::ids().chain(speed::ids()).chain([footprint::ID, large::ID]);
-        let ids: Vec<_> = ids.chain(never_stops::ids()).collect();
+        let ids: Vec<_> = ids.chain(never_stops::ids()).chain(bad_machines::ids()).collect();
         match self.only.iter().find(|given| !ids.iter().any(|id| names(given, id))) {
             Some(unknown) if !self.v2 && !self.secure => {
                 bail!("--only: there is no row {unknown:?}; the rows are {}", ids.join(", "))
@@ -213,7 +221,7 @@ async fn run(options: &Options) -> Result<()> {
     ensure!(failed == 0, "{failed} rows of Quorate did not work");
     if options.publish {
         manual::publish(&report, &programs::workspace().join("docs"))?;
-        eprintln!("replaced docs/testing/benchmark.md and docs/images/benchmark");
+        eprintln!("the report is published in docs/testing/benchmark.md");
     }
     Ok(())
 }
@@ -239,12 +247,14 @@ async fn measure(options: &Options, output: PathBuf) -> Result<Report> {
                 + speed::runs(options)
                 + footprint::runs(options)
                 + large::runs(options)
+                + bad_machines::runs(options)
                 + never_stops::runs(options),
         );
         kubernetes::run(&mut session).await?;
         speed::run(&mut session).await?;
         footprint::run(&mut session).await?;
         large::run(&mut session).await?;
+        Box::pin(bad_machines::run(&mut session)).await?;
         if options.smoke {
             // The elections and restarts of etcd alone would take half a minute.
             let others = session.contestants.drain(..session.contestants.len() - 1).count();
@@ -344,32 +354,37 @@ impl Session<'_> {
         }
     }
 
-    /// Adds runs to a row. The order of the contestants rotates, so that none always runs after the same
-    /// other one. A contestant that has failed skips the rest of the row.
+    /// The order of the contestants rotates, so that none always runs after the same other one.
+    fn turns(&self, round: usize) -> impl Iterator<Item = usize> + use<> {
+        let count = self.contestants.len();
+        (0..count).map(move |turn| (turn + round) % count)
+    }
+
+    /// Adds runs to a row. A contestant that has failed skips the rest of the row.
     async fn alternate<T>(
         &self,
         row: &mut Row<T>,
         rounds: usize,
         mut measure: impl AsyncFnMut(usize) -> Result<T>,
     ) {
-        let count = self.contestants.len();
         for _ in 0..rounds {
             let round = row.outcomes.iter().map(|outcome| outcome.runs.len()).max().unwrap_or(0);
-            for contestant in (0..count).map(|turn| (turn + round) % count) {
-                let outcome = &mut row.outcomes[contestant];
-                let message = format!("{} x {}: {}", row.members, outcome.server, row.name);
+            for contestant in self.turns(round) {
                 self.progress.inc(1);
-                if outcome.failure.is_some() {
-                    continue;
+                if row.outcomes[contestant].failure.is_none() {
+                    self.show(&row.describe_run(contestant));
+                    self.record(row, contestant, measure(contestant).await);
                 }
-                self.show(&message);
-                match measure(contestant).await {
-                    Ok(run) => outcome.runs.push(run),
-                    Err(error) => {
-                        self.progress.suspend(|| eprintln!("{message} failed: {error:#}"));
-                        outcome.failure = Some(format!("{error:#}"));
-                    }
-                }
+            }
+        }
+    }
+
+    fn record<T>(&self, row: &mut Row<T>, contestant: usize, result: Result<T>) {
+        match result {
+            Ok(run) => row.outcomes[contestant].runs.push(run),
+            Err(error) => {
+                self.progress.suspend(|| eprintln!("{} failed: {error:#}", row.describe_run(contestant)));
+                row.outcomes[contestant].failure = Some(format!("{error:#}"));
             }
         }
     }

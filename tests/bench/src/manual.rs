@@ -3,7 +3,7 @@
 
 use super::{
     page::{self, Group},
-    report::{self, Better, FOOTPRINTS, Figure, Pause, Report, Row, Table, number},
+    report::{self, Better, ENDURANCE_COUNTS, FOOTPRINTS, Figure, Pause, Report, Row, Table, number},
 };
 use anyhow::{Context as _, Result, ensure};
 use std::{fs, path::Path};
@@ -24,24 +24,59 @@ const PAUSES: [(&str, Figure<Pause>); 3] = [
     ("failed writes", |run| run.failed as f64),
 ];
 
-/// Replaces `testing/benchmark.md` and the folder `images/benchmark` below `docs`.
+/// Begins the second part of the page, which may be from another run than the first.
+const BAD_MACHINES: &str = "\n## Bad machines\n";
+
+/// Replaces those parts of `testing/benchmark.md` below `docs` for which the report has rows. The folder
+/// `images/benchmark` belongs to the first part.
 ///
 /// # Errors
-/// The report does not compare exactly etcd and Quorate, or a file cannot be written.
+/// The report does not compare exactly etcd and Quorate, or a file cannot be read or written.
 pub fn publish(report: &Report, docs: &Path) -> Result<()> {
     ensure!(
         report.servers == ["etcd", report::QUORATE],
         "--publish needs a report of etcd and Quorate, but this one has {:?}",
         report.servers
     );
-    let images = docs.join("images/benchmark");
+    let page = docs.join("testing/benchmark.md");
+    let old =
+        fs::read_to_string(&page).with_context(|| format!("--publish: cannot read {}", page.display()))?;
+    let (first, second) = old.split_at(old.find(BAD_MACHINES).unwrap_or(old.len()));
+    let first =
+        if report.markdown_tables().is_empty() { first.into() } else { publish_charts(report, docs)? };
+    let second = if report.bad_machines.is_empty() { second.into() } else { bad_machines(report) };
+    report::write(&page, &format!("{first}{second}")).context("--publish")
+}
+
+/// Replaces the charts, and returns the first part of the page.
+fn publish_charts(report: &Report, docs: &Path) -> Result<String> {
+    let (images, charts) = (docs.join("images/benchmark"), charts(report));
     if images.exists() {
         fs::remove_dir_all(&images)?;
     }
-    let charts = charts(report);
-    let mut files = vec![(docs.join("testing/benchmark.md"), markdown(report, &charts))];
-    files.extend(charts.into_iter().map(|chart| (images.join(chart.file), chart.svg)));
-    files.iter().try_for_each(|(path, text)| report::write(path, text)).context("--publish")
+    charts
+        .iter()
+        .try_for_each(|chart| report::write(&images.join(&chart.file), &chart.svg))
+        .context("--publish")?;
+    Ok(markdown(report, &charts))
+}
+
+fn bad_machines(report: &Report) -> String {
+    let mut rows = Vec::new();
+    for row in &report.bad_machines {
+        rows.extend(
+            ENDURANCE_COUNTS.iter().filter_map(|(name, figure, better)| loss(row, name, figure, *better)),
+        );
+        rows.extend(loss(row, "failover, s", |run| run.failover_s, Better::Less));
+    }
+    format!(
+        "{BAD_MACHINES}\n{}\n\n\
+         Both servers get the same clients, time limits and retries. [The method](benchmark-method.md#bad-machines) \
+         describes the flaws,\nand how to repeat the run.\n{}{}",
+        report.setting.join("\n"),
+        report.endurance().markdown(),
+        table_of_losses("Where etcd was better on bad machines", rows).markdown(),
+    )
 }
 
 fn markdown(report: &Report, charts: &[Chart]) -> String {
@@ -49,7 +84,7 @@ fn markdown(report: &Report, charts: &[Chart]) -> String {
     let charts: String = charts.iter().map(link).collect();
     format!(
         "# Benchmark\n\n<!-- `bench --publish` writes this page. Do not edit it. -->\n\n\
-         All figures on this page are from one run. {}\n\n\
+         All figures on this page, except those on bad machines, are from one run. {}\n\n\
          Both servers sync each write. Absolute figures depend on the machine, so compare the two servers, and ignore \
          differences\nbelow a quarter. [The method](benchmark-method.md) describes each load, and how to repeat the run.\n\n\
          ## At a glance\n{charts}{}\n## All figures\n{}",
@@ -122,8 +157,12 @@ fn losses(report: &Report) -> Table {
     for row in &report.never_stops {
         rows.extend(PAUSES.iter().filter_map(|(name, figure)| loss(row, name, figure, Better::Less)));
     }
+    table_of_losses("Where etcd was better", rows)
+}
+
+fn table_of_losses(title: &str, rows: Vec<Vec<String>>) -> Table {
     Table {
-        title: "Where etcd was better".into(),
+        title: title.into(),
         explanation: if rows.is_empty() {
             "etcd was better in no figure."
         } else {
@@ -150,23 +189,48 @@ fn loss<T>(row: &Row<T>, name: &str, figure: impl Fn(&T) -> f64, better: Better)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::{Measure, Outcome};
+    use crate::report::{Endurance, Figures, Measure, Outcome};
+    use harness::assert_contains;
+
+    fn rows<T>(name: &str, etcd: T, ours: T) -> Vec<Row<T>> {
+        let outcome = |server: &str, run| Outcome { server: server.into(), runs: vec![run], failure: None };
+        let outcomes = vec![outcome("etcd", etcd), outcome(report::QUORATE, ours)];
+        vec![Row { id: name.into(), name: name.into(), members: 1, outcomes }]
+    }
+
+    #[test]
+    fn a_run_replaces_only_its_own_part_of_the_page() -> Result<()> {
+        let docs = tempfile::tempdir()?;
+        let (page, chart) =
+            (docs.path().join("testing/benchmark.md"), docs.path().join("images/benchmark/speed-1.svg"));
+        report::write(&page, "")?;
+        let empty = || Report { servers: vec!["etcd".into(), report::QUORATE.into()], ..Report::default() };
+        let speed = |name| Report { speed: rows(name, Figures::default(), Figures::default()), ..empty() };
+        let lossy = || Endurance { lost_leases: 2, ..Endurance::default() };
+        let bad = |name| Report { bad_machines: rows(name, Endurance::default(), lossy()), ..empty() };
+        for report in [speed("old puts"), bad("old disks"), speed("new puts")] {
+            publish(&report, docs.path())?;
+        }
+        assert_contains(&fs::read_to_string(&page)?, &["new puts", "old disks"]);
+        publish(&bad("new disks"), docs.path())?;
+        let text = fs::read_to_string(&page)?;
+        assert_contains(&text, &["new puts", "new disks, 1 member: lost leases"]);
+        assert!(!text.contains("old puts") && !text.contains("old disks") && chart.exists(), "{text}");
+        Ok(())
+    }
 
     #[test]
     fn the_losses_are_the_figures_in_which_etcd_was_better() {
-        let outcome = |server: &str, value| {
+        let run = |value| {
             let measure = |name, better| Measure { better, ..Measure::new(name, value) };
-            let run = vec![
+            vec![
                 measure("rate", Better::More),
                 measure("disk", Better::Less),
                 measure("cores", Better::Neither),
-            ];
-            Outcome { server: server.into(), runs: vec![run], failure: None }
+            ]
         };
         let lost = |etcd, ours| {
-            let outcomes = vec![outcome("etcd", etcd), outcome(report::QUORATE, ours)];
-            let row = Row { id: "pods".into(), name: "pods".into(), members: 1, outcomes };
-            losses(&Report { kubernetes: vec![row], ..Report::default() }).rows
+            losses(&Report { kubernetes: rows("pods", run(etcd), run(ours)), ..Report::default() }).rows
         };
         assert_eq!(lost(1.0, 2.0), [["pods, 1 member: disk", "1.00", "2.00"]]);
         assert_eq!(lost(2.0, 1.0), [["pods, 1 member: rate", "2.00", "1.00"]]);

@@ -171,7 +171,7 @@ async fn measure(cluster: &mut Cluster, event: &Event, sizes: Sizes) -> Result<P
         tokio::join!(load.progress(writes), tokio::time::sleep(sizes.margin)).0
     };
     write_margin().await?;
-    let (first_term, begin, retried) = (term(cluster).await?, Instant::now(), writer.retried());
+    let (first_term, begin, retried) = (cluster.term().await?, Instant::now(), writer.retried());
     let note = (event.run)(cluster, sizes).await?;
     let event_s = begin.elapsed().as_secs_f64();
     write_margin().await?;
@@ -188,7 +188,7 @@ async fn measure(cluster: &mut Cluster, event: &Event, sizes: Sizes) -> Result<P
         writes: latencies.count(),
         retried: usize::try_from(writer.retried() - retried)?,
         failed: during().filter(|write| !write.is_ok).count(),
-        elections: term(cluster).await? - first_term,
+        elections: cluster.term().await? - first_term,
         event_s,
         note,
         timeline: timeline(writes, start, begin, end),
@@ -206,14 +206,4 @@ fn timeline(writes: &[Operation], start: Instant, begin: Instant, end: Instant) 
     }
     let second = |point: u32| (step * point).as_secs_f32() - (begin - start).as_secs_f32();
     (0..).zip(longest).filter_map(|(point, wait)| Some((second(point), wait?.as_secs_f32() * 1e3))).collect()
-}
-
-/// The highest term of the members. Fails if one has ended by itself.
-async fn term(cluster: &Cluster) -> Result<u64> {
-    let mut term = 0;
-    for (_, member) in cluster.running() {
-        ensure!(!member.has_ended()?, "{} has ended; {}", member.name, member.last_lines());
-        term = term.max(member.client.status().await?.raft_term);
-    }
-    Ok(term)
 }

@@ -37,6 +37,8 @@ pub struct Report {
     pub footprint: Vec<Row<Footprint>>,
     pub large: Vec<Row<Large>>,
     pub never_stops: Vec<Row<Pause>>,
+    #[serde(default)]
+    pub bad_machines: Vec<Row<Endurance>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -166,6 +168,28 @@ pub struct Pause {
     pub timeline: Vec<(f32, f32)>,
 }
 
+/// One run on bad machines.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Endurance {
+    pub writes: usize,
+    pub reads: usize,
+    pub failed_writes: usize,
+    /// By how much the term has risen.
+    pub elections: u64,
+    pub lost_leases: usize,
+    /// Without a failover, the time that the run has left for one.
+    pub failover_s: f64,
+    pub has_failed_over: bool,
+}
+
+pub const ENDURANCE_COUNTS: [(&str, Figure<Endurance>, Better); 5] = [
+    ("writes", |run| run.writes as f64, Better::More),
+    ("reads", |run| run.reads as f64, Better::More),
+    ("failed writes", |run| run.failed_writes as f64, Better::Less),
+    ("elections", |run| run.elections as f64, Better::Less),
+    ("lost leases", |run| run.lost_leases as f64, Better::Less),
+];
+
 pub fn percentiles_ms(latencies: &Latencies) -> Vec<f64> {
     PERCENTILES.iter().map(|percentile| latencies.percentile_ms(*percentile)).collect()
 }
@@ -239,6 +263,10 @@ impl<T> Row<T> {
 
     pub fn title(&self) -> String {
         format!("{}, {}", self.name, members(self.members))
+    }
+
+    pub fn describe_run(&self, contestant: usize) -> String {
+        format!("{} x {}: {}", self.members, self.outcomes[contestant].server, self.name)
     }
 
     fn cells(&self, text: impl Fn(&Outcome<T>) -> Option<String>) -> Vec<String> {
@@ -373,7 +401,7 @@ impl Report {
         let mut all = Self::default();
         for path in paths {
             let read = || anyhow::Ok(serde_json::from_slice(&fs::read(path)?)?);
-            let Self { mut setting, servers, kubernetes, speed, footprint, large, never_stops } =
+            let Self { mut setting, servers, kubernetes, speed, footprint, large, never_stops, bad_machines } =
                 read().map_err(|error| anyhow!("--merge {}: {error}", path.display()))?;
             if !all.servers.is_empty() && all.servers != servers {
                 let (path, expected) = (path.display(), &all.servers);
@@ -387,6 +415,7 @@ impl Report {
             add(&mut all.footprint, footprint);
             add(&mut all.large, large);
             add(&mut all.never_stops, never_stops);
+            add(&mut all.bad_machines, bad_machines);
         }
         Ok(all)
     }
@@ -396,9 +425,16 @@ impl Report {
         fn failed<T>(rows: &[Row<T>]) -> Vec<bool> {
             rows.iter().map(|row| row.outcomes.last().is_some_and(|ours| ours.failure.is_some())).collect()
         }
-        let Self { kubernetes, speed, footprint, large, never_stops, .. } = self;
-        let rows = [failed(kubernetes), failed(speed), failed(footprint), failed(large), failed(never_stops)]
-            .concat();
+        let Self { kubernetes, speed, footprint, large, never_stops, bad_machines, .. } = self;
+        let rows = [
+            failed(kubernetes),
+            failed(speed),
+            failed(footprint),
+            failed(large),
+            failed(never_stops),
+            failed(bad_machines),
+        ]
+        .concat();
         let failed = rows.iter().filter(|failed| **failed).count();
         (rows.len() - failed, failed)
     }
@@ -412,9 +448,12 @@ impl Report {
     }
 
     pub fn markdown(&self) -> String {
-        format!("{}\n{}", self.setting.join(" "), self.markdown_tables())
+        let bad_machines = Some(self.endurance()).filter(|table| !table.rows.is_empty());
+        let bad_machines = bad_machines.map(|table| table.markdown()).unwrap_or_default();
+        format!("{}\n{}{bad_machines}", self.setting.join(" "), self.markdown_tables())
     }
 
+    /// All tables but [`Self::endurance`], which the manual shows apart.
     pub fn markdown_tables(&self) -> String {
         let tables = [
             self.rates(),
@@ -572,6 +611,33 @@ impl Report {
             rows: self.never_stops.iter().map(row).collect(),
             is_numeric: true,
             failures: self.never_stops.iter().flat_map(Row::failures).collect(),
+        }
+    }
+
+    pub fn endurance(&self) -> Table {
+        let count = |value: f64| if value < 100.0 { value.to_string() } else { number(value) };
+        let failover = |outcome: &Outcome<Endurance>| {
+            let bound = if outcome.runs.iter().all(|run| run.has_failed_over) { "" } else { "over " };
+            Some(format!("{bound}{}", number(outcome.spread(|run| run.failover_s)?.median)))
+        };
+        let row = |row: &Row<Endurance>| {
+            let counts = ENDURANCE_COUNTS.map(|(_, figure, _)| {
+                row.cells(|outcome| outcome.spread(figure).map(|all| count(all.median)))
+            });
+            [vec![row.name.clone()], counts.concat(), row.cells(failover)].concat()
+        };
+        let heads = ENDURANCE_COUNTS.map(|(name, ..)| self.heads(&format!(" {name}")));
+        Table {
+            title: "Service on bad machines".into(),
+            explanation: "All three members have the same flaw. 6 clients put values of 4 KiB and 3 clients \
+                read, each with a pause of 25 ms after a request. 3 leases of 5 s are renewed every second. In \
+                the middle of the run, the leader is killed, which needs one election. Elections are new terms. \
+                A write fails if it has no success within 15 s, including retries. The failover lasts from the \
+                kill until a new write succeeds.",
+            head: [vec!["machines".into()], heads.concat(), self.heads(" failover s")].concat(),
+            rows: self.bad_machines.iter().map(row).collect(),
+            is_numeric: true,
+            failures: self.bad_machines.iter().flat_map(Row::failures).collect(),
         }
     }
 

@@ -17,6 +17,7 @@ fn every_row_of_the_benchmark_works() -> Result<()> {
             "older / newest",
             "put 256 B, 1 client",
             "kill -9 of the leader",
+            "stalls of 10 s",
         ],
     );
     Ok(())

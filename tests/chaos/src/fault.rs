@@ -1,12 +1,14 @@
 //! The faults of real machines. Each begins, lasts while the healthy members are probed, and ends.
 
+mod disks;
+mod overlaps;
+
 use crate::{
     clients::{Clients, probe::Outage},
     testbed::{ALL, MEMBERS, Testbed},
 };
 use harness::{prelude::*, random::Random, wire::Speed};
 use quorate_checker::history::Record;
-use std::cell::Cell;
 use tokio::time::{sleep, timeout};
 
 /// A fault lasts for a random time of up to this many election timeouts, and at least until its probes have passed.
@@ -50,12 +52,30 @@ pub enum Fault {
     FullDisk,
     /// The disk of one member stalls again and again. Needs root
     SlowDisk,
+    /// Another program fills the disks of all members. Needs root
+    AllDisksFull,
+    /// The disks of all members stall briefly, again and again. Needs root
+    AllDisksSlow,
+    /// The disks of all members stall once, for up to ten election timeouts. Needs root
+    AllDisksStalled,
+    /// One member fails while all disks are slow. Needs root
+    BesideSlowDisks,
+    /// One member fails while another one is dead
+    BesideDeadMember,
 }
 
 impl Fault {
     /// Whether each member needs a file system of its own, which only root can mount.
     pub fn needs_disks(self) -> bool {
-        matches!(self, Self::FullDisk | Self::SlowDisk)
+        matches!(
+            self,
+            Self::FullDisk
+                | Self::SlowDisk
+                | Self::AllDisksFull
+                | Self::AllDisksSlow
+                | Self::AllDisksStalled
+                | Self::BesideSlowDisks
+        )
     }
 }
 
@@ -71,6 +91,10 @@ pub struct Injection<'a> {
     length: Duration,
     /// For the variants of a fault.
     random: Random,
+    /// The end of the description, if another fault lasts meanwhile.
+    backdrop: String,
+    /// Whether the other two members are healthy.
+    has_majority: bool,
     /// The state of the cluster in words, for the report of an outage.
     pub situation: String,
 }
@@ -82,12 +106,32 @@ impl<'a> Injection<'a> {
         let others = random.of(&[[1, 2], [2, 1]]).map(|offset| (victim + offset) % MEMBERS);
         let name = format!("the {} m{}", if victim == leader { "leader" } else { "follower" }, victim + 1);
         let length = clients.election_timeout * LENGTH_TIMEOUTS / 100 * (10 + random.below(90) as u32);
-        Self { testbed, clients, victim, others, name, length, random, situation: String::new() }
+        Self {
+            testbed,
+            clients,
+            victim,
+            others,
+            name,
+            length,
+            random,
+            backdrop: String::new(),
+            has_majority: true,
+            situation: String::new(),
+        }
     }
 
     /// Returns whether the fault had an effect. An error is an [`Outage`], or else a failure of this program.
     pub async fn run(&mut self, fault: Fault) -> Result<bool> {
-        let has_happened = match fault {
+        let has_happened = self.inject(fault).await?;
+        self.clients.recorder.note(|at| Record::Healed { at });
+        self.situation = self.situation.replacen("during", "after", 1);
+        let served = self.clients.probe(&ALL).await;
+        self.testbed.ensure_running(&ALL).and(served)?;
+        Ok(has_happened)
+    }
+
+    async fn inject(&mut self, fault: Fault) -> Result<bool> {
+        match fault {
             Fault::Kill | Fault::KillAll | Fault::Pause => {
                 Box::pin(self.stop_process(fault)).await.map(|()| true)
             }
@@ -98,25 +142,29 @@ impl<'a> Injection<'a> {
             Fault::Members | Fault::Wipe => Box::pin(self.replace(fault == Fault::Wipe)).await.map(|()| true),
             Fault::LogPipe => Box::pin(self.clog_log()).await,
             Fault::FullDisk => Box::pin(self.fill_disk()).await,
-            Fault::SlowDisk => Box::pin(self.stall_disk()).await.map(|()| true),
+            Fault::SlowDisk => Box::pin(self.slow_down_disk()).await.map(|()| true),
+            Fault::AllDisksFull => Box::pin(self.fill_all_disks()).await,
+            Fault::AllDisksSlow => Box::pin(self.slow_down_all_disks()).await.map(|()| true),
+            Fault::AllDisksStalled => Box::pin(self.stall_all_disks()).await.map(|()| true),
+            Fault::BesideSlowDisks => Box::pin(self.beside_slow_disks()).await.map(|()| true),
+            Fault::BesideDeadMember => Box::pin(self.beside_dead_member()).await.map(|()| true),
             Fault::Compact => unreachable!("a client compacts"),
-        }?;
-        self.clients.recorder.note(|at| Record::Healed { at });
-        self.situation = self.situation.replacen("during", "after", 1);
-        let served = self.clients.probe(&ALL).await;
-        self.testbed.ensure_running(&ALL).and(served)?;
-        Ok(has_happened)
+        }
     }
 
     fn begin(&mut self, what: &str) {
-        let what = what.replace("VICTIM", &self.name);
+        let what = what.replace("VICTIM", &self.name) + &self.backdrop;
         self.clients.say(&what);
         self.clients.recorder.fault(&what);
         self.situation = format!("during the fault \"{what}\"");
     }
 
-    /// Lets the fault last. These members belong to a healthy majority, so they must serve.
+    /// Lets the fault last. These members must serve, unless another fault has taken their majority.
     async fn last(&self, healthy: &[usize]) -> Result<(), Outage> {
+        if !self.has_majority {
+            sleep(self.length).await;
+            return Ok(());
+        }
         let serve = async {
             sleep(self.length).await;
             self.clients.probe(healthy).await
@@ -244,39 +292,6 @@ impl<'a> Injection<'a> {
         self.last(&self.others).await?;
         self.testbed.logs[self.victim].unclog();
         Ok(is_full)
-    }
-
-    async fn fill_disk(&mut self) -> Result<bool> {
-        self.begin("the disk of VICTIM is full");
-        let is_full = self.testbed.disks[self.victim].fill()?;
-        self.last(&self.others).await?;
-        self.testbed.disks[self.victim].free()?;
-        // A member may exit without room. Its service manager would start it again.
-        sleep(self.clients.election_timeout).await;
-        if self.testbed.ensure_running(&[self.victim]).is_err() {
-            self.testbed.kill(self.victim, &self.clients.recorder)?;
-            self.testbed.spawn(self.victim)?;
-        }
-        Ok(is_full)
-    }
-
-    async fn stall_disk(&mut self) -> Result<()> {
-        let (stall, is_over) =
-            (self.clients.election_timeout / 10 * self.random.of(&[2, 8, 30]), Cell::new(false));
-        self.begin(&format!("the disk of VICTIM stalls for {stall:?} again and again"));
-        let stalls = async {
-            while !is_over.get() {
-                self.testbed.disks[self.victim].stall(stall).await?;
-            }
-            anyhow::Ok(())
-        };
-        let last = async {
-            let served = self.last(&self.others).await;
-            is_over.set(true);
-            served
-        };
-        let (stalled, served) = tokio::join!(stalls, last);
-        stalled.and(served.map_err(Into::into))
     }
 }
 

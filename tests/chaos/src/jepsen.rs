@@ -14,6 +14,26 @@ const TYPES: [&str; 4] = [":invoke", ":ok", ":fail", ":info"];
 /// Bounds the depth of one value, because it is dropped and printed recursively.
 const COLLECTIONS_MAX: usize = 2_000;
 
+/// The meaning of a `:cas` that ends with `:fail`.
+#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Reading {
+    /// It had no effect
+    #[default]
+    Jepsen,
+    /// Unless it has an error, it also saw another value
+    Porcupine,
+}
+
+impl Reading {
+    /// For the verdict.
+    pub const fn describe(self) -> &'static str {
+        match self {
+            Self::Jepsen => "Jepsen's reading: a failed :cas only had no effect",
+            Self::Porcupine => "Porcupine's reading: a failed :cas saw another value",
+        }
+    }
+}
+
 /// The call or the end of an operation.
 struct Line<'a> {
     number: usize,
@@ -27,8 +47,7 @@ struct Line<'a> {
 }
 
 /// Each operation is numbered by the line of its call, if it has a line of its own.
-pub fn parse(text: &str) -> Result<Vec<Record>> {
-    let text = text.trim_start_matches('\u{feff}');
+pub fn parse(text: &str, reading: Reading) -> Result<Vec<Record>> {
     let first = skip_blanks(skip_blanks(text).trim_start_matches(['[', '(']));
     let lines = if first.starts_with(['{', '#']) { edn_lines(text)? } else { log_lines(text)? };
     let calls = || {
@@ -37,7 +56,7 @@ pub fn parse(text: &str) -> Result<Vec<Record>> {
         })
     };
     let mut history =
-        History { has_keys: calls().next().is_some() && calls().all(has_key), ..History::default() };
+        History { has_keys: calls().next().is_some() && calls().all(has_key), reading, ..History::default() };
     lines.iter().try_for_each(|line| history.add(line).map_err(at_line(line.number)))?;
     ensure!(
         history.last_op > 0,
@@ -160,6 +179,7 @@ fn content(value: &Edn<'_>) -> Option<String> {
 #[derive(Default)]
 struct History<'a> {
     has_keys: bool,
+    reading: Reading,
     records: Vec<Record>,
     last_op: OpId,
     /// The call of each process that has not ended yet.
@@ -241,7 +261,9 @@ impl<'a> History<'a> {
                 bail!("the value is {}, but line {} has invoked {}", end.value, call.number, call.value)
             }
             // Old releases of Jepsen put an error in the place of the value.
-            (_, "cas") if !end.has_error && end.value == call.value => Response::Written(false),
+            (_, "cas") if self.reading == Reading::Porcupine && !end.has_error && end.value == call.value => {
+                Response::Written(false)
+            }
             _ => return Ok(Outcome::Refused(Refused::Other("failed".into()))),
         };
         Ok(Outcome::Ok { response })
@@ -252,6 +274,10 @@ impl<'a> History<'a> {
 mod tests {
     use super::*;
     use quorate_checker::{BUDGET, history::Store, search};
+
+    fn parse(text: &str) -> Result<Vec<Record>> {
+        super::parse(text, Reading::Porcupine)
+    }
 
     fn is_valid(text: &str) -> bool {
         search(&parse(text).expect(text), Store::Exclusive, BUDGET).is_ok()
@@ -275,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_swap_that_fails_without_an_error_says_something_about_the_value() {
+    fn for_porcupine_only_a_swap_that_fails_without_an_error_says_something_about_the_value() {
         let history = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :cas [1 2]\n0 :fail :cas";
         assert!(!is_valid(&format!("{history} [1 2]")));
         assert!(is_valid(&format!("{history} [1 2] :no-leader")));

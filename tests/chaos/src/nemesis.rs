@@ -4,7 +4,9 @@ use crate::{
     clients::{Clients, probe::Outage},
     fault::{Fault, Injection, administer},
     options::{Options, name},
+    program::Program,
     testbed::{ALL, Testbed},
+    verdict::Exit,
 };
 use anstream::eprintln;
 use harness::{prelude::*, random::Random};
@@ -21,11 +23,12 @@ const BALLAST_BYTES: usize = 500_000;
 const BALLAST_TXNS: usize = 250;
 const BALLAST_PAUSE: Duration = Duration::from_millis(50);
 
-pub async fn run(options: &Options, folder: &Path) -> Result<Saved> {
+/// Also returns the result of the command of the user, if there is one.
+pub async fn run(options: &Options, folder: &Path) -> Result<(Saved, Option<Exit>)> {
     choose_server(options.server.as_deref())?;
     let mut interruption = pin!(crate::interruption()?);
     if options.omits_disks() {
-        eprintln!("the faults full-disk and slow-disk are left out, because they need root and loop devices");
+        eprintln!("the faults of disks are left out, because they need root and loop devices");
     }
     eprintln!("starting three members; their logs are in {}", folder.display());
     let mut testbed = tokio::select! {
@@ -34,7 +37,10 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Saved> {
         testbed = Box::pin(Testbed::start(options, folder)) => testbed?,
     };
     let (members, login) = Box::pin(testbed.admit_clients()).await?;
-    let clients = Clients::new(options, members, login, Store::Exclusive);
+    let program = Program::start(options, &testbed, folder).await?;
+    // The checker must not mistake the writes of the program for phantoms.
+    let store = if program.is_some() { Store::Shared } else { Store::Exclusive };
+    let clients = Clients::new(options, members, login, store);
     clients.choose(&options.workloads, 0, !options.secure).await?;
     let operators = Vec::from_iter(
         testbed
@@ -46,11 +52,18 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Saved> {
     let compact = async {
         if options.faults().contains(&Fault::Compact) { clients.compact().await } else { pending().await }
     };
+    let failure_of_program = async {
+        match &program {
+            Some(program) => program.failure(&clients).await,
+            None => pending().await,
+        }
+    };
     let script = async {
         tokio::select! {
             biased;
             () = interruption => Err(anyhow!("the run was interrupted")),
-            injected = Box::pin(inject_all(options, &mut testbed, &clients)) => injected,
+            injected = Box::pin(inject_all(options, &mut testbed, &clients, program.as_ref())) => injected,
+            error = Box::pin(failure_of_program) => Err(error),
             _ = Box::pin(async { tokio::join!(compact, add_ballast(&operators)) }) => unreachable!("`compact` does not end"),
         }
         .map_err(|error| note_failure(&clients, &error))
@@ -63,7 +76,7 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Saved> {
         }
     };
     clients.run_during(script, finish).await;
-    Ok(clients.take_history())
+    Ok((clients.take_history(), program.map(|program| program.exit())))
 }
 
 /// A name without a folder is also searched in `PATH`.
@@ -96,13 +109,18 @@ fn note_failure(clients: &Clients, error: &anyhow::Error) {
     }
 }
 
-/// Injects each kind of fault once, and then goes on until the time is over.
-async fn inject_all(options: &Options, testbed: &mut Testbed, clients: &Clients) -> Result<()> {
+/// Injects each kind of fault once, and then goes on until the time is over and the program has ended.
+async fn inject_all(
+    options: &Options,
+    testbed: &mut Testbed,
+    clients: &Clients,
+    program: Option<&Program>,
+) -> Result<()> {
     let (start, mut random) = (Instant::now(), Random::new(options.seed, 0));
     let mut missing = BTreeSet::from_iter(options.faults());
     let kinds = Vec::from_iter(missing.iter().copied().filter(|fault| *fault != Fault::Compact));
     let mut untried = kinds.clone();
-    while !untried.is_empty() || start.elapsed() < options.duration() {
+    while !untried.is_empty() || start.elapsed() < options.duration() || program.is_some_and(Program::runs) {
         sleep(clients.election_timeout / 2).await;
         let fault = match untried.len() as u64 {
             0 if kinds.is_empty() => continue,
@@ -114,6 +132,7 @@ async fn inject_all(options: &Options, testbed: &mut Testbed, clients: &Clients)
         let mut injection = Injection::new(testbed, clients, leader, Random::new(random.below(u64::MAX), 0));
         if injection.run(fault).await.context(injection.situation)? {
             missing.remove(&fault);
+            program.into_iter().for_each(Program::count_fault);
         }
     }
     if clients.compacted.get() > 0 {

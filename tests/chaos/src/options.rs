@@ -40,19 +40,19 @@ pub struct Options {
     /// Start this program, which must take the flags of etcd [default: build Quorate; in a release, `quorate`]
     #[arg(long, value_name = "PATH", help_heading = OWN)]
     pub server: Option<PathBuf>,
-    /// Inject only these faults [default: all; without root, all but full-disk and slow-disk]
+    /// Inject only these faults [default: all; without root, all but those of disks]
     #[arg(long, value_name = "NAMES", value_delimiter = ',', help_heading = OWN)]
     faults: Vec<Fault>,
     /// Use TLS for clients and peers, and a login
     #[arg(long, help_heading = OWN)]
     pub secure: bool,
-    /// Further flags for the members
-    #[arg(last = true, value_name = "FLAG", help_heading = OWN)]
-    pub flags: Vec<String>,
+    /// Your own program, which runs under the faults; or further flags for the members; or FLAGS -- COMMAND
+    #[arg(last = true, value_name = "COMMAND|FLAG", help_heading = OWN)]
+    rest: Vec<String>,
 
     /// Check the cluster at these client URLs. It gets no faults and no compactions
     #[arg(long, value_name = "URLS", value_delimiter = ',', help_heading = RUNNING)]
-    #[arg(conflicts_with_all = ["server", "faults", "secure", "flags"])]
+    #[arg(conflicts_with_all = ["server", "faults", "secure", "rest"])]
     pub endpoints: Vec<String>,
     /// Write only keys that begin with this prefix and a random number. They are deleted at the end
     #[arg(long, default_value = "/chaos-", requires = "endpoints", help_heading = RUNNING)]
@@ -94,11 +94,23 @@ pub struct Check {
     /// Give up a search for an order after this number of steps. A step needs up to 300 bytes
     #[arg(long, value_name = "STEPS", default_value_t = quorate_checker::BUDGET)]
     pub budget: u64,
+    /// The meaning of a :cas that ends with :fail in a history of Jepsen
+    #[arg(long, value_enum, default_value_t)]
+    pub reading: crate::jepsen::Reading,
 }
 
 impl Options {
     pub fn duration(&self) -> Duration {
         Duration::from_secs(self.seconds)
+    }
+
+    /// The flags for the members, and the command of the user.
+    pub fn flags_and_command(&self) -> (&[String], &[String]) {
+        if !self.rest.first().is_some_and(|first| first.starts_with('-')) {
+            return (&[], &self.rest);
+        }
+        let end = self.rest.iter().position(|word| word == "--").unwrap_or(self.rest.len());
+        (&self.rest[..end], self.rest.get(end + 1..).unwrap_or_default())
     }
 
     pub fn faults(&self) -> Vec<Fault> {

@@ -37,7 +37,8 @@ impl Testbed {
     /// Starts the members, and waits until each has a leader. Their logs go to `folder`.
     pub async fn start(options: &Options, folder: &Path) -> Result<Self> {
         let timeout = format!("--election-timeout={}", options.election_timeout_ms);
-        let flags = Vec::from_iter([&timeout].into_iter().chain(&options.flags).map(String::as_str));
+        let flags =
+            Vec::from_iter([&timeout].into_iter().chain(options.flags_and_command().0).map(String::as_str));
         let authority = options.secure.then(Authority::new).transpose()?;
         let mut cluster = match &authority {
             Some(authority) => prepare_with_tls(authority, &flags)?,
@@ -80,6 +81,19 @@ impl Testbed {
         let client = |address: &String| Ok(Client::tls(address, authority, Some(&shown))?.with_token(&token));
         let login = Login { user: "root".into(), password: users::PASSWORD.into() };
         Ok((addresses.iter().map(client).collect::<Result<_>>()?, Some(login)))
+    }
+
+    /// The variables of etcdctl with which a client gets in after [`Self::admit_clients`].
+    pub fn credentials(&self) -> Result<Vec<(&'static str, String)>> {
+        let Some(authority) = &self.authority else { return Ok(Vec::new()) };
+        let shown = authority.issue("program")?;
+        Ok(vec![
+            ("ETCDCTL_CACERT", authority.ca()),
+            ("ETCDCTL_CERT", shown.cert),
+            ("ETCDCTL_KEY", shown.key),
+            ("ETCDCTL_USER", "root".into()),
+            ("ETCDCTL_PASSWORD", users::PASSWORD.into()),
+        ])
     }
 
     pub fn spawn(&mut self, member: usize) -> Result<()> {

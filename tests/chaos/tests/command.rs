@@ -46,6 +46,31 @@ async fn kills_and_pauses_leave_a_valid_history_that_fails_once_it_is_tampered_w
 }
 
 #[tokio::test]
+async fn a_command_of_the_user_runs_under_faults_and_decides_the_verdict() -> Result<()> {
+    let (folder, quorate) = (TempDir::new()?, programs::quorate()?);
+    let folder = folder.path();
+    let run = async |script: &str, code| {
+        fs::write(folder.join("script"), script)?;
+        let options = own_members(&quorate, 1, "kill");
+        chaos(
+            folder,
+            &format!("{options} --secure --workloads keys -- sh script {}", quorate.display()),
+            code,
+        )
+        .await
+    };
+    assert_contains(&run("exit 3", 1).await?, &["the command has failed: exit status: 3"]);
+    // The history is wrong, because it reads a value that no client has written.
+    let script = r#"$1 queue push jobs one && sleep 12 && $1 queue pop jobs --wait >popped &&
+        printf '0 :invoke :read nil\n0 :ok :read 1\n' >"$CHAOS_HISTORY""#;
+    let parts =
+        ["the command has succeeded under", "command-history: violation: a register is not linearizable"];
+    assert_contains(&run(script, 1).await?, &parts);
+    assert_eq!(fs::read_to_string(folder.join("popped"))?.lines().next(), Some("one"));
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_server_that_forgets_its_data_has_a_violation() -> Result<()> {
     let folder = TempDir::new()?;
     let arguments = own_members(&server_after(folder.path(), r#"rm -rf "$4""#)?, 10, "kill-all");
@@ -106,5 +131,17 @@ async fn each_verdict_on_a_file_has_its_exit_code() -> Result<()> {
         assert_contains(&chaos(folder.path(), "check history --report page", code).await?, &[expected]);
     }
     assert_contains(&chaos(folder.path(), "--server false", 2).await?, &["has ended by itself; its log is"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_failed_swap_says_nothing_about_the_value_except_for_porcupine() -> Result<()> {
+    let folder = TempDir::new()?;
+    let history = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :cas [1 2]\n0 :fail :cas [1 2]";
+    fs::write(folder.path().join("history"), history)?;
+    assert_contains(&chaos(folder.path(), "check history", 0).await?, &["Jepsen's reading"]);
+    let strict = chaos(folder.path(), "check history --reading porcupine", 1).await?;
+    assert_contains(&strict, &["not linearizable", "Porcupine's reading"]);
+    assert_contains(&chaos(folder.path(), "check /dev/zero", 2).await?, &["longer than 256 MiB"]);
     Ok(())
 }

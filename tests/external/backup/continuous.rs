@@ -115,7 +115,8 @@ async fn one_snapshot_is_saved_and_verified() -> Result<()> {
         // be verified nevertheless.
         cluster.compact(cluster.revision().await?).await?;
         let backup = Backup::new(cluster.path("backup"));
-        let arguments = ["--endpoints", &cluster.address, "backup", "--once", "--to", &backup.directory];
+        let arguments =
+            ["--endpoints", &cluster.address, "backup", "--once", "--unencrypted", "--to", &backup.directory];
         programs::run_quorate(&arguments).context(server.name())?;
         let spans = backup.status()?;
         assert!(spans.len() == 1 && !spans[0]["verified"].is_null(), "{}: {spans:?}", server.name());
@@ -227,4 +228,53 @@ async fn a_backup_needs_no_local_space_for_its_data() -> Result<()> {
     let mut backup = Backup::new(cluster.path("backup"));
     backup.start(&cluster, &[NO_VERIFICATION, "--work-dir=/dev/null/unusable"])?;
     backup.wait_current().await
+}
+
+#[tokio::test]
+async fn the_v2_data_of_etcd_is_left_out_only_on_request() -> Result<()> {
+    let cluster = Cluster::start(Server::EtcdV2, 1, &["--enable-v2"]).await?;
+    let mut backup = Backup::new(cluster.path("backup"));
+    for flags in [&["--once"][..], &[]] {
+        backup.start(&cluster, flags)?;
+        backup.process.wait_failure(&["v2 keys", "add --without-v2"]).await?;
+    }
+    backup.start(&cluster, &["--once", "--without-v2"])?;
+    backup.process.wait_success().await.map(drop)
+}
+
+#[tokio::test]
+async fn a_backup_follows_a_switch_and_the_way_back_but_not_the_stale_files_of_etcd() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Etcd, 1, &[]).await?;
+    let mut backup = Backup::new(cluster.path("backup"));
+    backup.start(&cluster, &[NO_VERIFICATION])?;
+    backup.wait_saved(cluster.set("k", "2").await?).await?;
+    let (data_dir, stale) = (cluster.members[0].data_dir.display().to_string(), cluster.path("stale"));
+    for (server, value) in [(Server::Quorate, "3"), (Server::Etcd, "4"), (Server::Quorate, "5")] {
+        let member = &mut cluster.members[0];
+        member.stop().await?;
+        if value == "3" {
+            programs::output(std::process::Command::new("cp").args(["-a", &data_dir, &stale]))?;
+        } else if value == "4" {
+            let error =
+                programs::run_quorate(&["migrate", "--back", &stale]).expect_err("Quorate ran elsewhere");
+            assert_contains(&error.to_string(), &["only that copy has the later writes"]);
+            let advice = programs::run_quorate(&["migrate", "--back", &data_dir])?;
+            assert_contains(&advice, &[&format!("start etcd with --data-dir={data_dir}")]);
+        }
+        member.binary = server.binary()?;
+        member.start().await?;
+        backup.wait_saved(member.client.reconnected().set("k", value).await?).await?;
+    }
+    for revision in ["2", "3", "4", "5"] {
+        assert_eq!(backup.restore(&cluster, revision).await?.client.value("k").await?, revision);
+    }
+    let newest = cluster.new_member("newest")?;
+    harness::backup::restore(&programs::quorate()?, &backup.directory, &newest)?;
+
+    let member = &mut cluster.members[0];
+    member.stop().await?;
+    member.binary = Server::Etcd.binary()?;
+    member.set("--data-dir", &stale);
+    member.start().await?;
+    backup.wait_refused("has gone back in time").await.map(drop)
 }

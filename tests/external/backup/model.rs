@@ -168,14 +168,12 @@ impl Life {
         member.arguments.push("--enable-v2=true".into());
         if self.backup.key_flag.is_some() {
             member.set("--encryption-key-file", &keys);
+            member.arguments.push("--keep-plain-etcd-files".into());
         }
         member.start().await?;
         assert_eq!(Model::read(&member.client).await?, self.model, "after the migration");
         self.cluster.server = Server::Quorate;
-        // The switch has given the cluster a lineage.
-        self.start_backup().await?;
-        let accept = self.backup.wait_refused("backup of another cluster").await?;
-        self.backup.start(&self.cluster, &[&accept, ROOT, NO_VERIFICATION])
+        self.start_backup().await
     }
 
     /// Restores one of the moments, and forgets it.

@@ -13,8 +13,9 @@ use tokio::time::timeout;
 /// ID of the first watch of every stream. It watches a key that is never written, so that the server sends
 /// progress even if the program has no watch there.
 const ANCHOR: i64 = 1_000_000;
-/// Reasons for cancelling a watch after its owner lost the permission.
-const NO_RIGHT: [&str; 2] = ["etcdserver: permission denied", "etcdserver: user name is empty"];
+/// Reasons for cancelling a watch after its owner lost the permission, or got a new password.
+const NO_RIGHT: [&str; 3] =
+    ["etcdserver: permission denied", "etcdserver: user name is empty", "etcdserver: invalid auth token"];
 /// Pause between progress requests. The server responds only when all watches have caught up.
 const PROGRESS_POLL: Duration = Duration::from_millis(25);
 /// How long a stream is read if it sends no progress response, because one of its watches waits for a future

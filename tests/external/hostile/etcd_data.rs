@@ -45,3 +45,20 @@ async fn check_reads_the_data_of_etcd() -> Result<()> {
     assert_eq!(check.output()?.status.code(), Some(1));
     Ok(())
 }
+
+#[tokio::test]
+async fn check_counts_leases_and_rejects_a_later_release_of_etcd() -> Result<()> {
+    let mut etcd = Cluster::start(Server::Etcd, 1, &[]).await?;
+    etcd.grant(7, 3_600).await?;
+    etcd.put(PutRequest { lease: 7, ..message::put("k", "v") }).await?;
+    eventually("etcd has a storage version", async || Ok(etcd.status().await?.storage_version == "3.7.0"))
+        .await?;
+    etcd.members[0].stop().await?;
+    let check = || programs::run_quorate(&["check", &etcd.path("m1")]);
+    assert_contains(&check()?, &["1 leases"]);
+    let database = etcd.members[0].data_dir.join("member/snap/db");
+    let version = regex::bytes::Regex::new(r"storageVersion3\.7")?;
+    fs::write(&database, version.replace_all(&fs::read(&database)?, b"storageVersion3.8"))?;
+    assert_contains(&check().expect_err("3.8 is unknown").to_string(), &["storage version 3.8.0"]);
+    Ok(())
+}

@@ -17,10 +17,14 @@ fn small_disk(fixture: &mut Fixture, member: usize, mebibytes: u64) -> Result<(N
     Ok((disk, folder))
 }
 
+fn incompressible(bytes: usize) -> bytes::Bytes {
+    let mut random = Random::new(harness::seed(), 0);
+    (0..bytes / 8).flat_map(|_| random.below(u64::MAX).to_le_bytes()).collect()
+}
+
 /// Overwrites 100 keys with values that do not compress, until the alarm is raised. Returns the number of puts.
 async fn fill(client: &Client) -> Result<usize> {
-    let mut random = Random::new(harness::seed(), 0);
-    let value: bytes::Bytes = (0..MIB / 16).flat_map(|_| random.below(u64::MAX).to_le_bytes()).collect();
+    let value = incompressible(MIB / 2);
     let accepted = Cell::new(0);
     let put = async |_, number: usize| {
         let key = format!("fill {}", number % 100).into();
@@ -115,6 +119,33 @@ async fn puts_stop_once_no_majority_has_room() -> Result<()> {
     wait_alarm(&fixture.members[1].client, false).await?;
     wait_alarm(&fixture.members[2].client, false).await?;
     fixture.check_unharmed(&[0, 1, 2]).await
+}
+
+#[tokio::test]
+async fn small_txns_that_write_large_values_again_end_no_member() -> Result<()> {
+    let mut fixture = Fixture::prepare(3, &[])?;
+    let _disks = (0..3).map(|member| small_disk(&mut fixture, member, 512)).collect::<Result<Vec<_>>>()?;
+    fixture.start_all().await?;
+    let (value, keys) = (incompressible(1_400_000), Vec::from_iter((0..45).map(|of| format!("fill {of}"))));
+    for key in &keys {
+        fixture.put(PutRequest { value: value.clone(), ..message::put(key, "") }).await?;
+    }
+    for count in [45, 15] {
+        let keep = |key: &String| message::op(PutRequest { ignore_value: true, ..message::put(key, "") });
+        let keep = message::all(Vec::from_iter(keys[..count].iter().map(keep)));
+        let send =
+            async |member: usize, _: usize| match fixture.members[member].client.txn(keep.clone()).await {
+                Err(status) if status.message() == FULL => bail!(status),
+                _ => Ok(()),
+            };
+        load::run(3, Until::Operations(60), send).await.err().context("the disks never fill")?;
+    }
+    make_room(&fixture).await?;
+    for member in &fixture.members {
+        eventually("each member accepts a put", async || Ok(member.client.set("a", "1").await.is_ok()))
+            .await?;
+    }
+    Ok(())
 }
 
 #[tokio::test]

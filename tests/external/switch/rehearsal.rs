@@ -6,7 +6,7 @@ use harness::{
     files,
     namespace::Namespace,
     prelude::*,
-    secured::{prepare_peers, show_to_peers, use_https_for_peers},
+    secured::{prepare_peers, show_to_peers, start_with_tls, use_https_for_peers},
 };
 use std::process::Command;
 
@@ -42,8 +42,8 @@ async fn a_member_with_refused_connections_is_found() -> Result<()> {
 #[tokio::test]
 async fn an_unsupported_key_is_found_and_prevents_the_import() -> Result<()> {
     let mut cluster = Cluster::prepare(Server::Etcd, 1, &[])?;
-    let (cert, key) = (cluster.path("p521.pem"), cluster.path("p521-key.pem"));
-    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-521 -nodes -subj /CN=old".split(' ');
+    let (cert, key) = (cluster.path("short.pem"), cluster.path("short-key.pem"));
+    let request = "req -x509 -newkey rsa:1024 -nodes -subj /CN=old".split(' ');
     programs::output(Command::new("openssl").args(request).args(["-out", &cert, "-keyout", &key]))?;
     let authority = Authority::new()?;
     for (flag, file) in [("--cert-file", &cert), ("--key-file", &key), ("--trusted-ca-file", &authority.ca())]
@@ -53,13 +53,26 @@ async fn an_unsupported_key_is_found_and_prevents_the_import() -> Result<()> {
     cluster.start_with_tls().await?;
     let member = &mut cluster.members[0];
     let found = problems(member, &["--client-certs", &format!("{cert},{}", authority.issue("good")?.cert)]);
-    assert_contains(&found, &["cannot serve clients over TLS", "p521.pem would be rejected", "P-384"]);
+    assert_contains(&found, &["cannot serve clients over TLS", "short.pem would be rejected", "1024 bits"]);
     assert!(!found.contains("good.pem"), "{found}");
     member.stop().await?;
     let before = files::fingerprint(&member.data_dir)?;
     member.binary = programs::quorate()?;
-    member.start_failing(&["was not imported", "P-384"]).await?;
+    member.start_failing(&["was not imported", "1024 bits"]).await?;
     assert_eq!(files::fingerprint(&member.data_dir)?, before);
+    Ok(())
+}
+
+#[tokio::test]
+async fn set_ups_that_need_a_flag_are_found() -> Result<()> {
+    let authority = Authority::new()?;
+    let mut cluster = prepare_peers(Server::Etcd, 2, &authority, &[])?;
+    let shown = authority.issue_with("hostless", |params| params.subject_alt_names.clear())?;
+    cluster.members[0].arguments.extend(shown.flags("peer-client-cert-file", "peer-client-key-file"));
+    cluster.members[1].arguments.push("--client-cert-auth".into());
+    start_with_tls(&mut cluster, &authority).await?;
+    assert_contains(&problems(&cluster.members[0], &[]), &["--peer-skip-client-san-verification"]);
+    assert_contains(&problems(&cluster.members[1], &[]), &["--trusted-ca-file is not set"]);
     Ok(())
 }
 
@@ -83,12 +96,15 @@ async fn members_with_generated_certificates_switch() -> Result<()> {
     cluster.members.iter_mut().for_each(use_https_for_peers);
     cluster.start_with_tls().await?;
     cluster.set("k", "v").await?;
-    assert_contains(&rehearse(&cluster.members[0], &[])?, &["will generate a new certificate"]);
+    assert!(!rehearse(&cluster.members[0], &[])?.contains("not compared"));
+    let certificate = cluster.path("m1/fixtures/client/cert.pem");
+    let generated = std::fs::read(&certificate)?;
     cluster.kill_all()?;
     for member in &mut cluster.members {
         member.binary = programs::quorate()?;
     }
     cluster.start_all().await?;
     assert_eq!(cluster.value("k").await?, "v");
+    assert_eq!(std::fs::read(&certificate)?, generated, "clients may trust the certificate of etcd");
     Ok(())
 }

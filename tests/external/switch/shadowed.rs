@@ -1,5 +1,6 @@
 //! A shadow beside etcd: its restarts, its gaps, and differences. `cell` switches with its state.
 
+use super::cell::go_back;
 use harness::{content, files, prelude::*, shadow, users};
 use std::fs;
 
@@ -109,5 +110,46 @@ async fn a_shadow_changes_no_file_of_others_and_reports_a_wrong_member() -> Resu
             .await?;
     }
     assert_eq!(files::fingerprint(&member.data_dir)?, before);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_encrypted_member_leaves_readable_values_only_in_the_files_of_etcd_and_on_request() -> Result<()> {
+    const VALUE: &[u8] = b"a-value-that-is-known";
+    let is_in = |folder: &std::path::Path| {
+        let contents =
+            files::list(folder)?.iter().map(|file| files::content(file)).collect::<Result<Vec<_>, _>>()?;
+        anyhow::Ok(contents.iter().any(|content| content.windows(VALUE.len()).any(|part| part == VALUE)))
+    };
+    let mut cluster = Cluster::start(Server::Etcd, 1, &[]).await?;
+    let keys = cluster.path("master-keys");
+    fs::write(&keys, harness::history::sealed_log::MASTER_KEY_LINE)?;
+    let member = &mut cluster.members[0];
+    let revision = member.client.set("k", str::from_utf8(VALUE)?).await?;
+    let shadow = shadow::start(member, &[]).await?;
+    shadow::wait_equal(&shadow, revision).await?;
+    member.stop().await?;
+    member.binary = programs::quorate()?;
+    member.set("--encryption-key-file", &keys);
+    member.start_failing(&["is unchanged", "--keep-plain-etcd-files"]).await?;
+    let [beside, own, of_etcd] = [
+        member.data_dir.with_extension("shadow"),
+        member.data_dir.join("member"),
+        member.data_dir.join("member.etcd"),
+    ];
+    assert!(is_in(&beside)?, "the search does not work");
+    member.arguments.push("--keep-plain-etcd-files".into());
+    member.start().await?;
+    assert_eq!(member.client.value("k").await?.as_bytes(), VALUE);
+    assert_eq!([is_in(&beside)?, is_in(&own)?, is_in(&of_etcd)?], [false, false, true]);
+    member.stop().await?;
+    let key_file = format!("--encryption-key-file={}", std::path::Path::new(&keys).display());
+    assert_contains(
+        &go_back(member, &[&key_file]).expect_err("a plain copy").to_string(),
+        &["--unencrypted"],
+    );
+    assert!(!is_in(&own)?);
+    go_back(member, &[&key_file, "--unencrypted"])?;
+    assert!(is_in(&own)?);
     Ok(())
 }

@@ -49,6 +49,31 @@ async fn grpc_and_http_share_a_tls_port_and_a_plain_port() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_client_that_offers_both_protocols_reaches_grpc_and_pages() -> Result<()> {
+    on_both(async |server| {
+        let secured = Secured::mutual(server, Authority::new()?, &[]).await?;
+        let (empty, large) = (secured.cluster.path("empty"), secured.cluster.path("large"));
+        fs::write(&empty, [0; 5])?;
+        let call =
+            ["-D-", "-o/dev/null", "-Hcontent-type:application/grpc", "--data-binary", &format!("@{empty}")];
+        let status = curl_as("client", &secured, "etcdserverpb.Maintenance/Status", &call)?;
+        assert_contains(&status, &["HTTP/2 200", "grpc-status: 0"]);
+        let value = "dnZ2".repeat(250_000);
+        fs::write(&large, format!(r#"{{"key":"aw==","value":"{value}"}}"#))?;
+        let own_page = format!("origin: https://{}", secured.address);
+        curl_as("client", &secured, "v3/kv/put", &["-H", &own_page, "-d", &format!("@{large}")])?;
+        let range = curl_as("client", &secured, "v3/kv/range", &["-i", "-d", r#"{"key":"aw=="}"#])?;
+        assert!(range.starts_with("HTTP/2 200") && range.contains(&value), "{range:.200}");
+        // The response comes before the end of the request. etcd does not promise that curl gets it.
+        if server == Server::Quorate {
+            assert_fails(curl_as("client", &secured, "nothing", &["-d", &format!("@{large}")]), "error: 404");
+        }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
 async fn curl_uses_the_v2_api_with_a_client_certificate() -> Result<()> {
     after(Server::EtcdV2, async |server| {
         let secured = Secured::mutual(server, Authority::new()?, &["--enable-v2=true"]).await?;

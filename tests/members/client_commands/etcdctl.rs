@@ -1,7 +1,7 @@
 //! The program under the name `etcdctl`, and the ways to a member that etcdctl knows.
 
 use super::shell::{Shell, start, wait_for_keys, wait_for_watches};
-use harness::prelude::*;
+use harness::{prelude::*, wait::assert_within};
 use nix::sys::signal::Signal;
 use std::fs;
 use tokio::{
@@ -18,14 +18,27 @@ fn spawn(shell: &Shell, script: &str) -> Result<Process> {
 async fn a_job_gets_no_input_and_outlasts_a_restart_but_not_its_lock() -> Result<()> {
     let (mut cluster, shell) = start(1).await?;
     fs::write(shell.folder.join("job"), "cat; echo began; exec sleep 300")?;
-    let mut job = spawn(&shell, "exec ./etcdctl lock --ttl 5 nightly sh job <job")?;
+    let mut job = spawn(&shell, "exec ./etcdctl lock --ttl 600 nightly sh job <job")?;
     assert_eq!(job.next_line().await?.as_deref(), Some("began"));
     cluster.members[0].kill()?;
-    tokio::time::sleep(Duration::from_secs(6)).await;
-    assert!(!job.has_ended()?, "{}", job.last_lines());
+    job.wait_logged(&["trying again"]).await?;
     cluster.start_all().await?;
+    assert!(!job.has_ended()?, "{}", job.last_lines());
     cluster.reconnected().delete(message::delete("nightly/", "nightly0")).await?;
     job.wait_failure(&["ownership lost"]).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_job_ends_before_its_lease_if_no_member_answers() -> Result<()> {
+    let (mut cluster, shell) = start(1).await?;
+    let mut job = spawn(&shell, "exec ./etcdctl lock --ttl 8 nightly -- sh -c 'echo began; exec sleep 300'")?;
+    job.next_line().await?;
+    cluster.members[0].kill()?;
+    let cut_off = Instant::now();
+    job.wait_logged(&["ownership lost"]).await?;
+    assert_within("the job is stopped", cut_off.elapsed(), Duration::from_secs(8));
+    assert_eq!(job.wait_end().await?.code(), Some(75));
+    Ok(())
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! `quorate lock`.
 
-use super::shell::{Shell, TTL_S, start, total, wait_for_keys};
+use super::shell::{Shell, TTL_S, start, total, wait_for_keys, wait_for_watches};
 use futures::future::try_join_all;
 use harness::{prelude::*, wait::assert_within};
 use nix::sys::signal::Signal;
@@ -88,9 +88,9 @@ async fn a_paused_holder_loses_the_lock_and_stops_its_command() -> Result<()> {
     shell.run("lock ledger -- sh -c 'echo $QUORATE_FENCING_TOKEN' >next").await?;
     assert_within("the lock passes on", paused.elapsed(), Duration::from_secs(TTL_S + 1));
     assert!(token.parse::<u64>()? < shell.read("next").trim().parse()?, "the old token is not outdated");
+    wait_gone(child).await?;
     holder.resume()?;
-    holder.wait_failure(&["ownership lost"]).await?;
-    wait_gone(child).await
+    holder.wait_failure(&["ownership lost"]).await.map(drop)
 }
 
 #[tokio::test]
@@ -112,4 +112,32 @@ async fn a_holder_forwards_a_signal_to_all_processes_of_its_command() -> Result<
     holder.signal(Signal::SIGUSR1)?;
     assert_eq!(holder.wait_end().await?.code(), Some(128 + Signal::SIGUSR1 as i32));
     wait_gone(inner).await
+}
+
+#[tokio::test]
+async fn all_processes_of_a_command_end_with_a_killed_holder() -> Result<()> {
+    let (cluster, shell) = start(1).await?;
+    fs::write(shell.folder.join("job"), "sleep 300 & echo $!; setsid sleep 300 & echo $!; wait")?;
+    let mut holder = shell.spawn("lock ledger --ttl 600 -- sh job")?;
+    let (child, detached) = (holder.next_line().await?, holder.next_line().await?);
+    // The holder watches its key only after it has told the guard about the job.
+    wait_for_watches(&cluster, 1).await?;
+    holder.signal(Signal::SIGKILL)?;
+    wait_gone(child).await?;
+    wait_gone(detached).await
+}
+
+#[tokio::test]
+async fn a_client_that_does_not_wait_for_a_lock_leaves_its_line() -> Result<()> {
+    let (cluster, shell) = start(1).await?;
+    let mut holder = shell.spawn("lock ledger --ttl 600")?;
+    holder.wait_logged(&["ledger/"]).await?;
+    for option in ["--no-wait", "--timeout 1"] {
+        let mut late = shell.spawn(&format!("lock ledger --ttl 600 {option} -- touch ran"))?;
+        assert_eq!(late.wait_end().await?.code(), Some(124), "{}", late.last_lines());
+        wait_for_keys(&cluster, "ledger", 1).await?;
+    }
+    assert!(!shell.folder.join("ran").exists());
+    holder.stop().await?;
+    shell.run("lock ledger --no-wait -- true").await.map(drop)
 }

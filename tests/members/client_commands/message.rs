@@ -90,3 +90,17 @@ async fn a_subscriber_continues_after_a_restore() -> Result<()> {
     assert_eq!(shell.read("news"), "heard\n");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_late_subscriber_prints_all_messages_after_the_compaction() -> Result<()> {
+    let (cluster, shell) = start(1).await?;
+    shell.subscribe("news", "").await?.kill()?;
+    publish_and_compact(&cluster, &shell, "other").await?;
+    for message in 0..3 {
+        shell.run(&format!("publish news {message}")).await?;
+    }
+    let warnings = shell.subscribe("news", "--count 3").await?.wait_success().await?;
+    assert!(!warnings.contains(LOSS), "{warnings}");
+    assert_eq!(shell.read("news"), "0\n1\n2\n");
+    Ok(())
+}

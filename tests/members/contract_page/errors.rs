@@ -131,6 +131,7 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
         InvalidTimeout("…".into()): invalid_and_expired_grpc_timeouts_are_rejected,
         BadJson("(the error of the JSON parser)".into()): json_errors_have_code_message_and_http_status,
         NotFinalized("…".into()): members_upgrade_and_roll_back_without_a_failed_request,
+        MemberStaysOpen("…".into()): authentication_is_not_enabled_while_a_member_is_silent,
         NotServed("…"): unavailable_features_return_an_error,
     };
     [&of_requests[..], &of_outcomes, &of_users, &of_the_api].concat()

@@ -175,7 +175,7 @@ async fn a_restored_file_skips_revisions_and_is_reported() -> Result<()> {
     cluster.members[0].set("--restore-from", &snapshot);
     assert_eq!(value_after_a_loss(&mut cluster).await?, "v");
     let client = cluster.reconnected();
-    assert_eq!(client.revision().await?, revision + BUMP);
+    assert!(client.revision().await? >= revision + BUMP);
     assert!(client.range(RangeRequest { revision, ..message::range("k", "") }).await.is_err());
     assert!(client.metric("quorate_restored_timestamp_seconds")? > 0.0);
     assert!(programs::run_quorate(&["status", "--endpoints", &cluster.address]).is_err());

@@ -156,7 +156,8 @@ async fn a_wal_directory_may_contain_lost_and_found() -> Result<()> {
 async fn a_first_start_without_disk_space_names_the_data_directory() -> Result<()> {
     let mut fixture = Fixture::prepare(1, &[])?;
     let folder = fixture.path("m1");
-    fixture.member().wrapper = after_shell(SMALL_FILES);
+    // A quarter of the first segment of the log.
+    fixture.member().wrapper = after_shell("ulimit -f 512");
     fixture.member().start_failing(&[&folder, "File too large"]).await?;
     // An unfinished first start does not prevent a later one.
     fixture.member().wrapper.clear();

@@ -24,6 +24,15 @@ async fn copy_third(fixture: &mut Fixture) -> Result<Member> {
     Ok(third_with_data(fixture, "copy"))
 }
 
+/// Starts an empty third member while the others are down, so that none can stop its founding. Then they return.
+async fn found_unnoticed(fixture: &mut Fixture, third: &mut Member) -> Result<()> {
+    third.spawn()?;
+    third.wait_logged(&["serving peer traffic"]).await?;
+    fixture.members[..2].iter_mut().try_for_each(Member::spawn)?;
+    fixture.members[0].wait_ready().await?;
+    fixture.members[1].wait_ready().await
+}
+
 /// Lets the real third member return, and checks all members.
 async fn restore_third(fixture: &mut Fixture) -> Result<()> {
     fixture.start_unharmed(2).await?;
@@ -56,10 +65,10 @@ async fn restarting_a_follower_does_not_affect_a_clusters_first_leader() -> Resu
 #[tokio::test]
 async fn members_of_different_clusters_reject_each_other() -> Result<()> {
     let mut fixture = Fixture::start(3, &[]).await?;
-    fixture.members[2].kill()?;
+    fixture.kill_all()?;
     let mut stranger = third_with_data(&fixture, "stranger");
     stranger.set("--initial-cluster-token", "another");
-    stranger.spawn()?;
+    found_unnoticed(&mut fixture, &mut stranger).await?;
     stranger.wait_logged(&["rejected by the peer"]).await?;
     fixture.members[0].wait_logged(&["rejected connection on peer endpoint"]).await?;
     fixture.check_unharmed(&[0, 1]).await?;
@@ -138,11 +147,13 @@ async fn with_wiped_third() -> Result<(Fixture, Member)> {
 async fn a_member_without_its_data_is_rejected_under_its_old_id() -> Result<()> {
     let (mut fixture, mut wiped) = with_wiped_third().await?;
     fixture.members[2].kill()?;
-    // The second start finds the directory that the first one created.
-    for _ in 0..2 {
-        wiped.start_failing(WIPED).await?;
-        fixture.check_unharmed(&[0, 1]).await?;
-    }
+    wiped.start_failing(WIPED).await?;
+    fixture.kill_all()?;
+    found_unnoticed(&mut fixture, &mut wiped).await?;
+    wiped.wait_failure(WIPED).await?;
+    // This start finds the log that the previous one created.
+    wiped.start_failing(WIPED).await?;
+    fixture.check_unharmed(&[0, 1]).await?;
     let logs = fixture.members[0].log_text()? + &fixture.members[1].log_text()?;
     assert_contains(&logs, WIPED);
     for restarted in [0, 1] {
@@ -159,6 +170,10 @@ async fn a_member_without_its_data_is_rejected_under_its_old_id() -> Result<()> 
 async fn a_member_without_its_data_does_not_vote() -> Result<()> {
     let (mut fixture, mut wiped) = with_wiped_third().await?;
     fixture.kill_all()?;
+    // With the log of a founder, it asks no member before it runs.
+    wiped.spawn()?;
+    wiped.wait_logged(&["lost or could not establish the connection"]).await?;
+    wiped.kill()?;
     let first = fixture.member();
     fs::remove_dir_all(first.data_dir.join("member/state"))?;
     first.spawn()?;

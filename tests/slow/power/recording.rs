@@ -22,6 +22,8 @@ const FLAGS: [&str; 3] = [SMALL_MEMORY, "--snapshot-count=8", "--snapshot-catchu
 const COMPACTION_REVISIONS: i64 = 10;
 /// The member restarts or joins before this revision. The earlier writes overflow the first segment of the log.
 const MIDDLE_REVISION: i64 = 18;
+/// A defragmentation follows this revision. It replaces the journal of fjall, and deletes tables.
+const DEFRAGMENTED_REVISION: i64 = 31;
 
 /// The events in the life of the recorded member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -127,6 +129,9 @@ impl Recording {
             if revision % COMPACTION_REVISIONS == 0 && client.compact_physically(oldest).await.is_ok() {
                 compact_revision = Some(oldest);
                 acknowledged.push(Acknowledged { position: position()?, revision, compact_revision });
+            }
+            if revision == DEFRAGMENTED_REVISION {
+                client.maintenance().defragment(DefragmentRequest {}).await?;
             }
         }
         Ok(acknowledged)

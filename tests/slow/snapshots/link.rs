@@ -6,7 +6,6 @@ use harness::{
     wire::{self, Speed, Wire},
 };
 use std::sync::Arc;
-use tokio::net::{TcpListener, TcpStream};
 
 /// The link exists until this value is dropped.
 pub struct Link {
@@ -36,16 +35,8 @@ impl Link {
 /// A member also receives through the connections that it opens. The other members are connected before the link is
 /// limited, so their later connections count as those of the member behind the link.
 fn forward(member: &mut Member, is_behind: bool, wire: Arc<Wire>) -> Result<Load> {
-    let (outer, inner) = (member.peer.clone(), free_address()?);
-    member.set("--listen-peer-urls", &format!("http://{inner}"));
-    Ok(Load::start(Pace::Clients(1, Duration::ZERO), async move |_, _| {
-        let listener = TcpListener::bind(&outer).await?;
-        loop {
-            let (mut from, _) = listener.accept().await?;
-            let Ok(mut to) = TcpStream::connect(&inner).await else { continue };
-            let wire_if = |passes| if passes { Arc::clone(&wire) } else { Arc::default() };
-            let (forth, back) = (wire_if(is_behind), wire_if(!is_behind && wire.is_limited()));
-            tokio::spawn(async move { wire::connect(&mut from, &mut to, &forth, &back).await });
-        }
-    }))
+    wire::proxy(member, move || {
+        let wire_if = |passes| if passes { Arc::clone(&wire) } else { Arc::default() };
+        (wire_if(is_behind), wire_if(!is_behind && wire.is_limited()))
+    })
 }

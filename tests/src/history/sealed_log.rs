@@ -2,11 +2,11 @@
 //! with the product makes this an independent check of that document.
 
 use anyhow::{Context as _, Result, anyhow};
-use quorate_core::{storage::codec, wal::Cipher};
-use ring::{
+use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
     hkdf::{HKDF_SHA256, Prk},
 };
+use quorate_core::{storage::codec, wal::Cipher};
 use serde::Deserialize;
 use std::{fs, path::Path, sync::Arc};
 

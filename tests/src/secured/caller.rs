@@ -16,7 +16,7 @@ use tokio_rustls::{
     client::TlsStream,
     rustls::{
         ClientConfig, RootCertStore,
-        crypto::ring,
+        crypto::aws_lc_rs,
         pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
     },
 };
@@ -30,11 +30,10 @@ pub struct Caller(Arc<ClientConfig>);
 
 impl Caller {
     /// `protocol` is the name that the client offers by ALPN.
-    #[expect(deprecated, reason = "the current constructor requires a second crypto library")]
     pub fn new(trusted: &Authority, Pair { cert, key }: &Pair, protocol: &str) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(trusted.ca())?)?;
-        let mut config = ClientConfig::builder_with_provider(ring::default_provider().into())
+        let mut config = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_client_auth_cert(

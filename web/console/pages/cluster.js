@@ -33,7 +33,7 @@ export function cluster(page) {
           { class: 'cards' },
           cluster.members
             .toSorted((a, b) => a.name.localeCompare(b.name))
-            .map((member) => card(member, cluster, session)),
+            .map((member) => card(page, member, cluster)),
         ),
         h(
           'p',
@@ -75,8 +75,9 @@ function verdict({ level, title, summary, findings, reminder }) {
   );
 }
 
-/** @param {ClusterMember} member @param {Cluster} cluster @param {Session} session */
-function card(member, cluster, session) {
+/** @param {Page} page @param {ClusterMember} member @param {Cluster} cluster */
+function card(page, member, cluster) {
+  const { session } = page;
   const { id, name, status, may_stop } = member;
   const absence = member.client_urls.length > 0 ? badge('bad', 'no answer') : badge('warn', 'not started');
   const role = !status
@@ -98,7 +99,7 @@ function card(member, cluster, session) {
       swatch(id, cluster.members),
       h('h2', {}, name),
       role,
-      mayLead && button('Make leader', () => moveLeader(member)),
+      mayLead && button('Make leader', () => moveLeader(page, member, cluster)),
     ),
     h('p', { class: 'mono muted' }, id, h('br'), member.client_urls.join(' ') || 'has not started yet'),
     status
@@ -190,12 +191,29 @@ function digest({ is_diverged, agreed_index, applied_index }, { digest_entries }
   return muted(`due at index ${number(next)}, or when writes pause`);
 }
 
-/** @param {ClusterMember} member */
-function moveLeader({ id, name }) {
+/** @param {Page} page @param {ClusterMember} member @param {Cluster} cluster */
+function moveLeader(page, member, { members }) {
+  const { id, name } = member;
+  const priority = (/** @type {ClusterMember} */ { status }) => status?.leader_priority ?? 0;
+  const [preferred] = members
+    .filter((other) => !other.is_learner && priority(other) > priority(member))
+    .sort((a, b) => priority(b) - priority(a));
   const act = async () => {
     await post('console/api/move-leader', { target: id });
-    notify(`${name} is the leader now.`);
+    notify(`${name} is the leader now${preferred ? `, until ${preferred.name} takes over` : ''}.`);
   };
-  const body = h('p', {}, `The leader hands over once ${name} has all entries. Writes wait for a moment.`);
-  return ask({ title: `Make ${name} the leader?`, body, confirm: 'Move the leader', act });
+  const body = [
+    h('p', {}, `The leader hands over once ${name} has all entries. Writes wait for a moment.`),
+    preferred &&
+      callout(
+        'warn',
+        'This move will not last',
+        `${preferred.name} has the priority ${priority(preferred)}, and ${name} has ${priority(member)}. `,
+        `While ${preferred.name} is healthy, it takes over by itself, usually within seconds. `,
+        'To move the leader for good, restart members with another ',
+        code('--leader-priority'),
+        '.',
+      ),
+  ];
+  return ask(page, { title: `Make ${name} the leader?`, body, confirm: 'Move the leader', act });
 }

@@ -17,6 +17,8 @@ import { badge, callout, heading, section, table } from '../widgets.js';
 /** All members apply a change of the members or of an alarm. Reports within this time are one event. */
 const SAME_EVENT_MS = 10_000;
 const EVENTS_LISTED_MAX = 50;
+/** A shorter silence before the end of a connection may be the normal pause between two pings. */
+const SILENCE_MS = 1000;
 
 /** @param {Page} page */
 export function events(page) {
@@ -27,9 +29,10 @@ export function events(page) {
   const list = page.live(async () => {
     const { now_ms, members } = await post('console/api/timeline', {}, page.signal);
     const seen = members
-      .flatMap(({ id, events }) => events.map((event) => ({ ...event, seenBy: id })))
+      .flatMap(({ id, events }) => events.map((event) => ({ ...event, at_ms: beginning(event), seenBy: id })))
       .sort((a, b) => a.at_ms - b.at_ms);
-    const spans = [...terms(seen, now_ms), ...outages(seen, now_ms, name)];
+    const [led, lost] = [terms(seen, now_ms), outages(seen, now_ms, name)];
+    const spans = [...led, ...lost];
     const marks = distinct(seen).flatMap((event) => mark(event, name) ?? []);
     const ids = new Set([
       ...members.map(({ id }) => id),
@@ -41,9 +44,11 @@ export function events(page) {
       .sort((a, b) => order(a).localeCompare(order(b)))
       .map((id) => ({ id, label: name(id) }));
     timeline.data = { from: seen[0]?.at_ms ?? now_ms - 1000, to: now_ms, lanes, spans, marks };
-    const listed = [...marks, ...spans.map((span) => ({ ...span, at: span.from }))].sort(
-      (a, b) => b.at - a.at,
-    );
+    // Within one millisecond, an effect is newer than its cause.
+    const listed = [...lost, ...marks, ...led]
+      .map((item) => ({ ...item, at: 'at' in item ? item.at : item.from }))
+      .sort((a, b) => a.at - b.at)
+      .reverse();
     return section(
       'Latest events',
       members.map(
@@ -68,6 +73,29 @@ export function events(page) {
   return [heading('Timeline', lead), timeline, list];
 }
 
+/** A member notices a peer that hangs only seconds later. @param {MemberEvent} event */
+const beginning = ({ at_ms, silent_ms }) => (silent_ms >= SILENCE_MS ? at_ms - silent_ms : at_ms);
+
+/**
+ * How a term has begun. A member that starts also learns of a leader, long after its election.
+ * @param {Seen} first The first report of the leader of this term.
+ * @param {Seen[]} seen
+ */
+function origin(first, seen) {
+  const reports = seen.filter(({ term }) => term === first.term);
+  const campaign = reports.find(({ kind, seenBy }) => kind === 'campaigned' && seenBy === first.leader);
+  // The clocks of two members may differ by more than an election takes.
+  const from = Math.max(first.at_ms, campaign?.at_ms ?? 0);
+  if (reports.some(({ is_handover }) => is_handover))
+    return { from, detail: 'The previous leader has handed over.' };
+  return {
+    from,
+    detail: campaign
+      ? 'Was elected.'
+      : 'Known as the leader from here on. No running member remembers its campaign.',
+  };
+}
+
 /** Each term, from the first member that knew its leader. @param {Seen[]} seen @param {number} now */
 function terms(seen, now) {
   /** @type {Span[]} */
@@ -75,14 +103,15 @@ function terms(seen, now) {
   /** @type {Set<string>} The members that know the leader of the newest term. */
   const followers = new Set();
   let newest = 0;
-  for (const { kind, term, leader, at_ms, seenBy } of seen) {
+  for (const event of seen) {
+    const { kind, term, leader, at_ms, seenBy } = event;
     const last = spans.at(-1);
     if (kind === 'leader_changed' && leader && term >= newest) {
       if (term > newest) {
         if (last) last.to = Math.min(last.to, at_ms);
         followers.clear();
         const label = `leader of term ${term}`;
-        spans.push({ lane: leader, from: at_ms, to: now, tone: 'accent', label, detail: 'Was elected.' });
+        spans.push({ lane: leader, to: now, tone: 'accent', label, ...origin(event, seen) });
       } else if (last) last.to = now;
       newest = term;
       followers.add(seenBy);
@@ -100,9 +129,9 @@ function terms(seen, now) {
  * @param {Name} name
  */
 function outages(seen, now, name) {
-  /** @type {Span[]} */
-  const spans = [];
-  /** @type {Map<string, {span: Span, waiting: Set<string>, all: Set<string>}>} */
+  /** @type {{span: Span, waiting: Set<string>, all: Set<string>}[]} */
+  const found = [];
+  /** @type {Map<string, typeof found[0]>} */
   const open = new Map();
   for (const { kind, member, at_ms, seenBy } of seen) {
     let outage = open.get(member);
@@ -111,10 +140,10 @@ function outages(seen, now, name) {
         /** @type {Span} */
         const span = { lane: member, from: at_ms, to: now, tone: 'bad', label: 'unreachable' };
         open.set(member, (outage = { span, waiting: new Set(), all: new Set() }));
-        spans.push(span);
+        found.push(outage);
       }
       outage.waiting.add(seenBy);
-      outage.span.detail = `No connection from ${[...outage.all.add(name(seenBy))].sort().join(', ')}.`;
+      outage.span.detail = `No connection from ${[...outage.all.add(seenBy)].map(name).sort().join(', ')}.`;
     } else if (outage && (kind === 'peer_connected' || kind === 'member_removed')) {
       outage.waiting.delete(seenBy);
       if (outage.waiting.size > 0 && kind === 'peer_connected') continue;
@@ -123,7 +152,19 @@ function outages(seen, now, name) {
       open.delete(member);
     }
   }
-  return spans;
+  // A member that was paused or cut off has lost all peers, but these were still reachable for each other.
+  /** @type {(witness: string, outage: typeof found[0]) => boolean} */
+  const wasCutOff = (witness, { span, all }) =>
+    found.some(
+      (own) =>
+        own.span.lane === witness &&
+        own.all.size > all.size &&
+        own.span.from <= span.to &&
+        span.from <= own.span.to,
+    );
+  return found
+    .filter((outage) => ![...outage.all].every((id) => wasCutOff(id, outage)))
+    .map(({ span }) => span);
 }
 
 /** Leaves out the repeated reports of one change. @param {Seen[]} seen */
@@ -149,7 +190,9 @@ function mark(event, name) {
     case 'started':
       return of(seenBy, 'good', 'started', 'The process started.');
     case 'campaigned':
-      return of(seenBy, 'warn', 'election', `Asked for votes in term ${event.term}.`);
+      return event.is_handover
+        ? of(seenBy, 'accent', 'handover', `The leader asked this member to take over in term ${event.term}.`)
+        : of(seenBy, 'warn', 'election', `Asked for votes in term ${event.term}.`);
     case 'member_added':
       return of(member, 'good', 'added', `Added as a ${event.is_learner ? 'learner' : 'voter'}.`);
     case 'member_promoted':

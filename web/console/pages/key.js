@@ -3,7 +3,7 @@
 import { post, read } from '../api.js';
 import { diff } from '../diff.js';
 import { fill, h } from '../dom.js';
-import { change, editor, valueOf } from '../editor.js';
+import { change, draftOf, editor, valueOf } from '../editor.js';
 import { leaseId, link, number, parseKey, printable, roughTime, size } from '../format.js';
 import { breadcrumbs } from '../tree.js';
 import { viewer } from '../value.js';
@@ -35,6 +35,7 @@ export function key(page) {
     printable(key.slice(key.lastIndexOf('/', key.length - 2) + 1) || key) || 'Key',
   );
   const close = () => {
+    if (page.signal.aborted) return;
     history.replaceState(null, '', address);
     page.reload();
   };
@@ -43,24 +44,27 @@ export function key(page) {
     breadcrumbs(key, folderLink, printable),
     page.load(async () => {
       const stored = (await read({ key: btoa(key) }, page.signal)).kvs?.[0];
-      const [value, content] = [valueOf(stored), h('div')];
-      const edit = () => {
-        fill(content, editor(key, stored, close));
+      const [value, content] = [valueOf(stored), h('div', { class: 'stack' })];
+      const edit = (/** @type {Content} */ above = null) => {
+        fill(content, above, editor(page, key, stored, close));
         editButton.disabled = true;
       };
       const remove = async () =>
-        (await change({ key, stored, value: null, title: 'Delete this key?', confirm: 'Delete' })) && close();
-      const editButton = button(stored ? 'Edit' : 'Create', edit, 'primary');
+        (await change(page, { key, stored, value: null, title: 'Delete this key?', confirm: 'Delete' })) &&
+        close();
+      const editButton = button(stored ? 'Edit' : 'Create', () => edit(), 'primary');
       const deleteButton = stored && button('Delete', remove, 'risky');
       fill(actions, editButton, bookmarkButton(printable(key), address), deleteButton);
-      if (page.params.has('edit')) edit();
-      else if (revision > 0)
-        fill(
-          content,
-          page.load(() => earlierValue(page, key, revision, close)),
-        );
-      else if (value !== null) fill(content, viewer(value));
-      else fill(content, empty('This key does not exist', 'Create it with the button above.'));
+      const shown = () => {
+        if (revision > 0) return page.load(() => earlierValue(page, key, revision, close));
+        return value === null
+          ? empty('This key does not exist', 'Create it with the button above.')
+          : viewer(value);
+      };
+      const draft = draftOf(page, key);
+      if (draft) edit((revision > 0 || draft.stored?.mod_revision !== stored?.mod_revision) && shown());
+      else if (page.params.has('edit')) edit();
+      else fill(content, shown());
       const changes = section(
         'History',
         page.load(() => historyOf(page, key, stored)),
@@ -147,9 +151,9 @@ async function historyOf(page, key, stored) {
   /** @param {Change} old */
   const options = (old) => {
     const title = `Revision ${number(old.revision)}`;
-    const view = async () => ask({ title, body: viewer((await valueAt(old)) ?? ''), isWide: true });
+    const view = async () => ask(page, { title, body: viewer((await valueAt(old)) ?? ''), isWide: true });
     const restore = async () =>
-      (await change({
+      (await change(page, {
         key,
         stored,
         value: await valueAt(old),
@@ -157,9 +161,14 @@ async function historyOf(page, key, stored) {
         title: `Restore revision ${number(old.revision)}?`,
         confirm: 'Restore',
       })) && page.reload();
-    return h('div', { class: 'actions' }, button('View', attempt(view)), button('Restore', attempt(restore)));
+    return h(
+      'div',
+      { class: 'actions' },
+      button('View', attempt(page, view)),
+      button('Restore', attempt(page, restore)),
+    );
   };
-  const older = attempt(async () => {
+  const older = attempt(page, async () => {
     const more = await post('console/api/history', request, page.signal);
     changes.push(...more.changes);
     request.from = more.next;

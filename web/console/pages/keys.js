@@ -99,7 +99,7 @@ export function keys(page) {
         'div',
         { class: 'actions' },
         prefix && bookmarkButton(shown, folderLink(prefix), showMarks),
-        button('At revision…', () => chooseRevision(prefix, at || '')),
+        button('At revision…', () => chooseRevision(page, prefix, at || '')),
         tabs('View', [
           ['Tree', link('keys', { prefix: shown, revision: at }), !flat && !text && !deleted],
           ['Flat', link('keys', { prefix: shown, flat: '1', revision: at }), flat && !text],
@@ -111,21 +111,21 @@ export function keys(page) {
   ];
 }
 
-/** @param {Bytes} prefix @param {string} value */
-function chooseRevision(prefix, value) {
+/** @param {Page} page @param {Bytes} prefix @param {string} value */
+function chooseRevision(page, prefix, value) {
   const revision = input({ inputmode: 'numeric', pattern: '[0-9,]*', placeholder: 'newest', value });
   const act = () => {
     location.hash = link('keys', { prefix: printable(prefix), revision: revision.value.replaceAll(',', '') });
   };
-  ask({ title: 'View this folder as it was', body: field('Revision', revision), confirm: 'View', act });
+  ask(page, { title: 'View this folder as it was', body: field('Revision', revision), confirm: 'View', act });
 }
 
 /** @param {Page} page @param {Bytes} prefix @param {number} revision */
 function pastActions(page, prefix, revision) {
-  const restore = attempt(async () => {
+  const restore = attempt(page, async () => {
     control.disabled = true;
     const isDone = await restoreKeys(page, prefix, revision).finally(() => (control.disabled = false));
-    if (isDone) location.hash = folderLink(prefix);
+    if (isDone && !page.signal.aborted) location.hash = folderLink(prefix);
   });
   const control = button('Restore', restore, 'primary');
   return [control, h('a', { class: 'button', href: folderLink(prefix) }, 'Show the newest state')];
@@ -134,19 +134,19 @@ function pastActions(page, prefix, revision) {
 /** @param {Page} page @param {Bytes} prefix */
 function actions(page, prefix) {
   const thenReload = (/** @type {() => Promise<unknown>} */ act) =>
-    attempt(async () => (await act()) && page.reload());
+    attempt(page, async () => (await act()) && page.reload());
   const picker = h('input', { type: 'file', accept: '.json', hidden: true });
   picker.onchange = thenReload(async () => {
     const [file] = picker.files ?? [];
     picker.value = '';
-    return file && importKeys(prefix, file, page.session);
+    return file && importKeys(page, prefix, file);
   });
   const create = () => {
     const name = input({ class: 'mono', value: printable(prefix), required: true });
     const act = () => {
       location.hash = link('key', { key: name.value, edit: '1' });
     };
-    ask({ title: 'New key', body: field('Key', name), confirm: 'Continue', act });
+    ask(page, { title: 'New key', body: field('Key', name), confirm: 'Continue', act });
     name.setSelectionRange(name.value.length, name.value.length);
   };
   return [
@@ -154,14 +154,14 @@ function actions(page, prefix) {
     h('a', { class: 'button', href: link('watch', { prefix: printable(prefix) }) }, 'Watch'),
     button(
       'Export',
-      attempt(() => exportKeys(prefix)),
+      attempt(page, () => exportKeys(page, prefix)),
     ),
     button('Import', () => picker.click()),
     picker,
     prefix &&
       button(
         'Delete',
-        thenReload(() => deleteKeys(prefix)),
+        thenReload(() => deleteKeys(page, prefix)),
         'risky',
       ),
   ];

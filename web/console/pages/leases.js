@@ -3,7 +3,6 @@
 import { post } from '../api.js';
 import { h } from '../dom.js';
 import { count, duration, leaseId, link, number, printable } from '../format.js';
-import { keyList } from '../subtree.js';
 import {
   ask,
   attempt,
@@ -13,6 +12,7 @@ import {
   empty,
   heading,
   keyLink,
+  keyList,
   muted,
   notify,
   table,
@@ -41,14 +41,15 @@ export async function remainingOf(lease, signal) {
 
 /**
  * Revokes a lease after a confirmation that names its keys.
+ * @param {Page} page
  * @param {string} lease
  * @param {string} [consequence]
  */
-export const revokeButton = (lease, consequence) =>
+export const revokeButton = (page, lease, consequence) =>
   button(
     'Revoke',
-    attempt(async () => {
-      const { keys = [], TTL } = await post('v3/lease/timetolive', { ID: lease, keys: true });
+    attempt(page, async () => {
+      const { keys = [], TTL } = await post('v3/lease/timetolive', { ID: lease, keys: true }, page.signal);
       if (TTL === '-1') return notify('The lease has ended already.');
       const body = [
         h(
@@ -71,7 +72,7 @@ export const revokeButton = (lease, consequence) =>
         await post('v3/lease/revoke', { ID: lease });
         notify(`Revoked the lease ${leaseId(lease)}.`);
       };
-      return ask({ title: 'Revoke this lease?', body, confirm: 'Revoke', act, isDangerous: true });
+      return ask(page, { title: 'Revoke this lease?', body, confirm: 'Revoke', act, isDangerous: true });
     }),
     'risky',
   );
@@ -107,7 +108,7 @@ export function leases(page) {
                   keys.slice(0, KEYS_NAMED_MAX).map((key) => h('div', {}, keyLink(atob(key)))),
                   key_count > KEYS_NAMED_MAX && muted(`and ${number(key_count - KEYS_NAMED_MAX)} more`),
                 ],
-            revokeButton(lease),
+            revokeButton(page, lease),
           ]),
         ),
         h(

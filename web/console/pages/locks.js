@@ -1,9 +1,9 @@
 // Locks and elections. Both are queues of keys; the candidates of an election have values.
 // The key of a lock has no value, or the description that `quorate lock` gives of itself.
 
-import { post } from '../api.js';
+import { explain, post } from '../api.js';
 import { h } from '../dom.js';
-import { leaseId, link, number, parseKey, printable, roughAge, toText } from '../format.js';
+import { leaseId, link, number, parseKey, printable, roughAge, toText, withPrefix } from '../format.js';
 import { oneLine } from '../kubernetes.js';
 import {
   badge,
@@ -20,6 +20,9 @@ import {
   table,
 } from '../widgets.js';
 import { remaining, revokeButton } from './leases.js';
+
+/** The marks of the recipes end with the ID of their lease, too, but nobody waits for them. */
+const MARKS = /(queues|messages|barriers)\/.+\/marks$/s;
 
 const LOCKS = {
   name: 'locks',
@@ -55,7 +58,8 @@ function queuesOf(page, kind) {
     location.hash = link(kind.name, { prefix: prefix.value });
   };
   const list = page.live(async () => {
-    const { locks, is_cut, now_ms } = await post('console/api/locks', request, page.signal);
+    const { locks: lines, is_cut, now_ms } = await post('console/api/locks', request, page.signal);
+    const locks = lines.filter(({ name }) => !MARKS.test(atob(name)));
     const values = await valuesOf(locks, page);
     const valueOf = (/** @type {QueuedKey} */ { key }) => values.get(key) ?? '';
     const isCandidate = (/** @type {QueuedKey} */ key) => valueOf(key) !== '' && !processOf(valueOf(key));
@@ -64,6 +68,16 @@ function queuesOf(page, kind) {
     const queues = locks.filter(
       ({ keys }) => keys.some(isKnown) && keys.some(isCandidate) === kind.hasValues,
     );
+    const blockers = await blockersOf(queues, page);
+    /** @param {LockQueue} queue */
+    const firstPlace = ({ name, keys: [first] }) => {
+      const blocker = blockers.get(name);
+      if (blocker === undefined || processOf(valueOf(first))) return badge('good', kind.first);
+      if (blocker === null) return muted('first of those that you may read');
+      // The keys of `quorate elect` look like those of etcd's clients, but it waits only for its own queue.
+      const waits = [kind.hasValues ? 'first; etcd’s clients wait for ' : 'waits for ', keyLink(blocker)];
+      return muted(waits);
+    };
     return [
       is_cut && callout('warn', 'The list is incomplete', 'Enter the start of a name to narrow the list.'),
       queues.length === 0 &&
@@ -78,7 +92,7 @@ function queuesOf(page, kind) {
           table(
             ['Place', kind.hasValues ? 'Value' : 'Client', 'Age', 'Fencing token', 'Lease', 'Action'],
             queue.keys.map((key, at) => [
-              at ? muted(`waits as no. ${at}`) : badge('good', kind.first),
+              at ? muted(`waits as no. ${at}`) : firstPlace(queue),
               processOf(valueOf(key)) ??
                 (valueOf(key) ? h('span', { class: 'mono' }, oneLine(valueOf(key))) : muted('unknown')),
               roughAge(key.time, now_ms),
@@ -87,7 +101,7 @@ function queuesOf(page, kind) {
                 keyLink(atob(key.key), leaseId(key.lease)),
                 at === 0 && muted(' · ', remaining(queue.remaining_s), ' left'),
               ],
-              revokeButton(key.lease, kind.consequence),
+              revokeButton(page, key.lease, kind.consequence),
             ]),
           ),
           queue.key_count > queue.keys.length &&
@@ -114,19 +128,49 @@ function processOf(value) {
   }
 }
 
-/** @param {LockQueue[]} queues @param {Page} page */
-async function valuesOf(queues, { session, signal }) {
-  const keys = queues.flatMap((queue) => queue.keys.filter((key) => key.has_value).map(({ key }) => key));
-  /** @type {Map<string, string>} */
-  const values = new Map();
-  while (keys.length > 0) {
-    const success = keys
-      .splice(0, session.max_txn_ops)
-      .map((key) => ({ request_range: { key, serializable: true } }));
+/** The keys of each range. @param {object[]} ranges @param {Page} page */
+async function readAll(ranges, { session, signal }) {
+  /** @type {KeyValue[][]} */
+  const found = [];
+  for (let at = 0; at < ranges.length; at += session.max_txn_ops) {
+    const success = ranges
+      .slice(at, at + session.max_txn_ops)
+      .map((range) => ({ request_range: { ...range, serializable: true } }));
     const { responses = [] } = await post('v3/kv/txn', { success }, signal);
-    responses
-      .flatMap(({ response_range }) => response_range?.kvs ?? [])
-      .forEach(({ key, value = '' }) => values.set(key, atob(value)));
+    found.push(...responses.map(({ response_range }) => response_range?.kvs ?? []));
   }
-  return values;
+  return found;
+}
+
+/** @param {LockQueue[]} queues @param {Page} page */
+async function valuesOf(queues, page) {
+  const ranges = queues.flatMap((queue) =>
+    queue.keys.filter((key) => key.has_value).map(({ key }) => ({ key })),
+  );
+  return new Map((await readAll(ranges, page)).flat().map(({ key, value = '' }) => [key, atob(value)]));
+}
+
+/**
+ * For etcd's clients and for the server, every older key below a name is ahead in its queue: the lock `a` also
+ * waits for the lock `a/b`. Returns such a key by the name of its queue, or `null` if the user may not know.
+ * @param {LockQueue[]} queues
+ * @param {Page} page
+ * @returns {Promise<Map<string, Bytes | null | undefined>>}
+ */
+async function blockersOf(queues, page) {
+  const ranges = queues.map(({ name, keys }) => ({
+    ...withPrefix(`${atob(name)}/`),
+    max_create_revision: keys[0].create_revision - 1,
+    keys_only: true,
+    limit: 1,
+  }));
+  try {
+    const found = await readAll(ranges, page);
+    return new Map(queues.map(({ name }, at) => [name, found[at][0] && atob(found[at][0].key)]));
+  } catch (error) {
+    if (!explain(error).isDenied) throw error;
+    if (queues.length === 1) return new Map([[queues[0].name, null]]);
+    const parts = await Promise.all(queues.map((queue) => blockersOf([queue], page)));
+    return new Map(parts.flatMap((part) => [...part]));
+  }
 }

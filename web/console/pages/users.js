@@ -2,7 +2,7 @@
 
 import { post } from '../api.js';
 import { fill, h } from '../dom.js';
-import { parseKey, prefixEnd, printable } from '../format.js';
+import { parseKey, prefixEnd, printable, printableName } from '../format.js';
 import {
   badge,
   callout,
@@ -36,15 +36,15 @@ function describe({ reads, writes, key, range_end }) {
   return [reads && writes ? 'read and write ' : reads ? 'read ' : 'write ', keys];
 }
 
-/** @param {string} user @param {string} verb @param {Rule | null} rule */
-function verdict(user, verb, rule) {
-  if (!rule)
-    return callout('bad', `${user} may not ${verb} this key`, `No role of this user may ${verb} it.`);
+/** @param {string} user @param {Bytes} key @param {string} verb @param {Rule | null} rule */
+function verdict(user, key, verb, rule) {
+  const title = [`${printableName(user)} may ${rule ? '' : 'not '}${verb} `, code(printable(key))];
+  if (!rule) return callout('bad', title, `No role of this user may ${verb} it.`);
   return callout(
     'good',
-    `${user} may ${verb} this key`,
+    title,
     'The role ',
-    code(rule.role),
+    code(printableName(rule.role)),
     ' may ',
     rule.permission ? describe(rule.permission) : 'do everything',
     '.',
@@ -56,18 +56,27 @@ function question(names, own) {
   const user = h(
     'select',
     {},
-    names.map((name) => h('option', { value: name, selected: name === own }, name)),
+    names.map((name) => h('option', { value: name, selected: name === own }, printableName(name))),
   );
   const [key, answer] = [
     input({ class: 'mono', required: true }),
     h('div', { class: 'pair', role: 'status' }),
   ];
-  const check = () =>
-    post('console/api/access', { user: user.value, key: btoa(parseKey(key.value)) }).then(
+  let asking = new AbortController();
+  const forget = () => {
+    asking.abort();
+    fill(answer);
+  };
+  user.onchange = key.oninput = forget;
+  const check = () => {
+    forget();
+    const [name, bytes, { signal }] = [user.value, parseKey(key.value), (asking = new AbortController())];
+    post('console/api/access', { user: name, key: btoa(bytes) }, signal).then(
       ({ read, write }) =>
-        fill(answer, verdict(user.value, 'read', read), verdict(user.value, 'write', write)),
-      (error) => fill(answer, problem(error)),
+        fill(answer, verdict(name, bytes, 'read', read), verdict(name, bytes, 'write', write)),
+      (error) => signal.aborted || fill(answer, problem(error)),
     );
+  };
   return section(
     'May a user read or write a key?',
     form(check, field('User', user), field('Key', key), h('button', {}, 'Check')),
@@ -112,8 +121,10 @@ export function users(page) {
             table(
               ['User', 'Roles', 'Login'],
               users.map(({ name, roles, has_password }) => [
-                [name, name === user && muted(' (you)')],
-                roles.length > 0 ? roles.map((role) => [badge('accent', role), ' ']) : muted('none'),
+                [printableName(name), name === user && muted(' (you)')],
+                roles.length > 0
+                  ? roles.map((role) => [badge('accent', printableName(role)), ' '])
+                  : muted('none'),
                 has_password ? 'password' : 'certificate only',
               ]),
             ),
@@ -125,11 +136,11 @@ export function users(page) {
             table(
               ['Role', 'May', 'Users'],
               roles.map((role) => [
-                role.name,
+                printableName(role.name),
                 permissions(role),
                 users
                   .filter(({ roles }) => roles.includes(role.name))
-                  .map(({ name }) => name)
+                  .map(({ name }) => printableName(name))
                   .join(', ') || muted('none'),
               ]),
             ),

@@ -1,8 +1,8 @@
 // The tree of the v2 API, which has its own keys and its own users.
 
-import { ApiError, send } from '../api.js';
+import { ApiError, onLogOut, send } from '../api.js';
 import { h } from '../dom.js';
-import { duration, fromText, link, number, size } from '../format.js';
+import { duration, fromText, link, number, printableName, size } from '../format.js';
 import { breadcrumbs, tree } from '../tree.js';
 import { viewer } from '../value.js';
 import { code, empty, facts, field, form, heading, input } from '../widgets.js';
@@ -12,6 +12,7 @@ const ENTRIES_AT_ONCE = 200;
 
 /** The v2 API takes a password with each request. It is kept only until the page is loaded again. */
 let authorization = '';
+onLogOut(() => (authorization = ''));
 
 /** @param {string} path */
 const address = (path) => link('v2', { path: path.replace(/^\//, '') });
@@ -35,7 +36,7 @@ function level(nodes, signal) {
     entries: nodes
       .slice(0, ENTRIES_AT_ONCE)
       .map(({ key = '', dir, value = '', ttl }) => ({
-        name: key.slice(key.lastIndexOf('/') + 1) + (dir ? '/' : ''),
+        name: printableName(key.slice(key.lastIndexOf('/') + 1) + (dir ? '/' : '')),
         href: address(dir ? `${key}/` : key),
         columns: [ttl !== undefined && duration(ttl * 1000), !dir && size(fromText(value).length)],
         open: dir ? async () => level((await get(key, signal)).nodes ?? [], signal) : undefined,
@@ -100,7 +101,7 @@ export function v2(page) {
   return [
     heading('v2 keys', 'These keys are separate from those of v3.'),
     page.session.serves_v2
-      ? [breadcrumbs(path, address, (part) => part), page.load(() => show(page, path))]
+      ? [breadcrumbs(path, address, printableName), page.load(() => show(page, path))]
       : empty('The v2 API is off', 'This member was started with ', code('--enable-v2=false'), '.'),
   ];
 }

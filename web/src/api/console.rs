@@ -6,6 +6,7 @@
 
 mod charts;
 mod cluster;
+mod deletions;
 mod endpoint;
 mod files;
 mod json;
@@ -15,6 +16,7 @@ mod login;
 pub(crate) mod reports;
 mod requests;
 pub(crate) mod sampler;
+pub(crate) mod scraped;
 pub(crate) mod search;
 pub(crate) mod size;
 mod stopping;
@@ -30,7 +32,7 @@ use actix_web::{
 use endpoint::endpoint;
 
 /// The number of endpoints. The test of their permissions has a table of this length, so it cannot omit one.
-pub const CONSOLE_ENDPOINTS: usize = 17;
+pub const CONSOLE_ENDPOINTS: usize = 18;
 
 pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
     let options = service.server.options();
@@ -51,6 +53,7 @@ pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
         endpoint(service, keys::folder),
         endpoint(service, keys::history),
         endpoint(service, keys::past),
+        endpoint(service, deletions::slice),
         endpoint(service, search::slice),
         endpoint(service, leases::list),
         endpoint(service, leases::locks),

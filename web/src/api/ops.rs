@@ -39,8 +39,8 @@ pub(crate) fn configure_probes<B: Backend>(config: &mut ServiceConfig, service: 
         }
     }
     let scraped = service.clone();
-    let head = web::head().to(move |request: HttpRequest| ready(metrics::response(&scraped, &request)));
-    let metrics = get("/metrics", service, |service, request| ready(metrics::response(&service, &request)));
+    let head = web::head().to(move |request: HttpRequest| metrics::response(scraped.clone(), request));
+    let metrics = get("/metrics", service, metrics::response);
     config.service(metrics.route(head));
     config.default_service(web::to(|| async { text(StatusCode::NOT_FOUND, "404 page not found\n") }));
 }
@@ -54,8 +54,9 @@ fn variables<B: Backend>(service: &Service<B>) -> HttpResponse {
     let raft = service.backend.status().raft;
     let view = service.backend.current();
     let leader = raft.leader.map_or_else(|| "0".into(), |leader| leader.to_string());
+    let arguments = service.server.options().arguments.iter().cloned();
     HttpResponse::Ok().json(json!({
-        "cmdline": std::env::args().collect::<Vec<_>>(),
+        "cmdline": Vec::from_iter(std::env::args().take(1).chain(arguments)),
         "raft.status": {
             "id": raft.member.to_string(),
             "term": raft.term.0,

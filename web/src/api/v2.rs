@@ -13,7 +13,9 @@ mod watch;
 
 use crate::{
     api::{
-        http::plain_text::method_not_allowed, http::request_body::Body, http::response_body::ResponseBody,
+        http::plain_text::method_not_allowed,
+        http::request_body::{Body, may_be_counted},
+        http::response_body::ResponseBody,
     },
     api_error::ApiError,
     backend::{Backend, Consistency},
@@ -39,7 +41,7 @@ use quorate_core::{
     command::V2Change,
     machine::View,
     types::Revision,
-    v2::{Access, Error, ErrorCode, Event, Listing, NodePath, Request},
+    v2::{Access, Caller, Error, ErrorCode, Event, Listing, NodePath, Request},
 };
 use response::{EventJson, Headers, from_api_error, wall_ms};
 use std::{sync::Arc, time::SystemTime};
@@ -79,13 +81,22 @@ async fn serve<B: Backend>(
     call: &Call,
 ) -> Result<HttpResponse, Error> {
     admit(service, call)?;
-    let body = body(service, request, payload).await?;
+    let node = path(request.uri().path());
+    // As in etcd, only PUT and POST have a body, and only a form counts.
+    let has_form = [Method::PUT, Method::POST].contains(request.method())
+        && form::is_form(request.headers().get(CONTENT_TYPE))?;
+    let admitted = match has_form && may_be_counted(request) {
+        true => identify_writer(service, node.as_ref().ok(), call).await,
+        false => Ok(()),
+    };
+    let body = if has_form { body(service, request, payload).await? } else { Bytes::new() };
     let form = Form::read(request.query_string(), &body)?;
-    let (path, slash) = path(request.uri().path())?;
+    let (path, slash) = node?;
     let operation = form.parse(request.method(), path.clone())?;
     let writes = ![Method::GET, Method::HEAD].contains(request.method());
     let access = Access { writes, recursive: form.recursive()?, slash };
     call.record.describe(|subject| subject.node(path.or_slash(), access.recursive));
+    admitted?;
     match operation {
         Operation::Read(read) => {
             let key = KeyPrefix::new(path.as_str().as_bytes());
@@ -117,17 +128,31 @@ fn path(encoded: &str) -> Result<(NodePath, bool), Error> {
     Ok((NodePath::parse(decoded.strip_prefix(KEYS).unwrap_or(&decoded))?, decoded.ends_with('/')))
 }
 
-/// As in etcd, only PUT and POST have a body, and only a form counts.
+/// Decides whose share a large form takes, before it is read. An error is returned to the client only after those of
+/// the form, as in etcd.
+async fn identify_writer<B: Backend>(
+    service: &Service<B>,
+    node: Option<&(NodePath, bool)>,
+    call: &Call,
+) -> Result<(), Error> {
+    let view = service.backend.current();
+    let needs_login = view.auth().is_enabled() || view.v2_auth().is_enabled();
+    let Some(connection) = call.connection.as_ref().filter(|connection| !connection.has_user()) else {
+        return Ok(());
+    };
+    connection.set_stranger(needs_login);
+    let Some((path, slash)) = node.filter(|_| needs_login) else { return Ok(()) };
+    let access = Access { writes: true, recursive: false, slash: *slash };
+    let caller = auth::permitted(service, &view, call, path, access).await?;
+    connection.set_stranger(matches!(caller, Caller::Guest) && !auth::is_guarded(service, &view));
+    Ok(())
+}
+
 async fn body<B: Backend>(
     service: &Service<B>,
     request: &HttpRequest,
     payload: Payload,
 ) -> Result<Bytes, Error> {
-    if ![Method::PUT, Method::POST].contains(request.method())
-        || !form::is_form(request.headers().get(CONTENT_TYPE))?
-    {
-        return Ok(Bytes::new());
-    }
     Body::read_all(request, payload, service.server.limits())
         .await
         .map_err(|error| service.server.counted(error, request.conn_data()))

@@ -3,8 +3,8 @@
 
 use crate::limits::{Limits, connection::Connection, pool::Pool};
 use crate::runtime::{random_bytes, spawn_blocking};
+use aws_lc_rs::{hmac, rand::SystemRandom};
 use quorate_core::command::RequestError;
-use ring::{hmac, rand::SystemRandom};
 use std::{
     collections::HashSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -90,7 +90,7 @@ impl Passwords {
     /// queue of the process, so a client with many logins delays another client by at most one login. Clients
     /// that disconnect leave the queue.
     #[expect(clippy::disallowed_methods, reason = "the member never receives the request of this client")]
-    pub async fn run_queued<T: Send + 'static>(
+    async fn run_queued<T: Send + 'static>(
         &self,
         connection: Option<&Connection>,
         work: impl FnOnce() -> T + Send + 'static,

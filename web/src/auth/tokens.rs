@@ -1,14 +1,14 @@
 //! Tokens that authenticate a user after a login: simple tokens of this cluster, or JSON web tokens.
 
+mod es512;
 pub(crate) mod json;
 mod keys;
-mod signatures;
 pub(crate) mod simple;
 
 pub use json::JsonTokens;
 pub use keys::SignMethod;
 
-use crate::{api_error::ApiError, auth::passwords::Passwords, limits::connection::Connection};
+use crate::{api_error::ApiError, server_context::ServerContext, service::Call};
 use quorate_core::{
     kv::auth::{Auth, Caller, User, UserId},
     types::{MemberId, WallMs},
@@ -56,19 +56,20 @@ impl Tokens {
     /// Issues a token for a user of the given state. `issuer` is this member, with its time.
     pub async fn issue(
         &self,
-        passwords: &Passwords,
+        server: &ServerContext,
         auth: &Auth,
         (name, user): (&str, &User),
         issuer: (MemberId, WallMs),
-        connection: Option<&Connection>,
+        call: &Call,
     ) -> Result<String, ApiError> {
         let Some(json) = self.json() else {
             return Ok(self.simple.issue(auth, user, issuer.0, issuer.1));
         };
         let name = name.to_owned();
         let revision = auth.revision();
-        // A signature can take some milliseconds of processor time.
-        passwords.run_queued(connection, move || json.issue(&name, revision)).await?
+        // A signature can take some milliseconds of processor time. In the queue of passwords, it would wait for
+        // the wrong guesses of others.
+        call.in_turns(server, u64::MAX, Box::pin(async move { json.issue(&name, revision) })).await?
     }
 
     /// Issues a token that only [`Self::diagnosis_user`] of this process accepts.

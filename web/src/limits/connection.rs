@@ -200,7 +200,7 @@ impl Connection {
         matches!(self.client_id(), ClientId::User(_))
     }
 
-    /// Whether the connection has called the v3 API while that required a login, and has never shown one.
+    /// Whether the connection has called an API while that required a login, and has not shown one.
     #[must_use]
     pub fn is_stranger(&self) -> bool {
         self.0.is_stranger.load(Ordering::Relaxed)

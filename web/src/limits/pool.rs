@@ -109,8 +109,8 @@ impl Limits {
     pub fn claim(self: &Arc<Self>, pool: Pool, connection: Option<&Connection>) -> Reservation {
         let owner = connection.map(|connection| (connection.clone(), connection.client()));
         // The other pools are used only after a login, or for it.
-        let is_limited =
-            matches!(pool, Pool::Calls | Pool::Requests) && connection.is_some_and(Connection::is_stranger);
+        let is_limited = matches!(pool, Pool::Calls | Pool::Requests | Pool::Txns)
+            && connection.is_some_and(Connection::is_stranger);
         Reservation { limits: Arc::clone(self), pool, owner, is_limited, amount: 0 }
     }
 }

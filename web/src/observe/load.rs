@@ -8,7 +8,7 @@ pub(crate) mod prefix;
 pub(crate) mod ranking;
 pub(crate) mod sketch;
 
-use crate::runtime;
+use crate::{observe::observations::json::now_ms, runtime};
 use keys::{Keys, Outcome};
 use prefix::Prefix;
 use quorate_core::kv::auth::{Auth, Caller, UserId};
@@ -31,12 +31,13 @@ const PERIOD_S: u64 = 10;
 const PERIODS: usize = 4;
 /// More threads share shards. An unused shard needs no memory.
 const SHARDS: usize = 64;
-/// Over a shorter time, a few requests would have a high rate.
-const SPAN_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Load {
     started: Instant,
+    /// The age of the first period at the start. Periods follow the wall clock, so that all members count over
+    /// the same span.
+    phase: Duration,
     /// Random, so that a client cannot choose prefixes that displace a certain other one.
     seed: u64,
     shards: Vec<Shard>,
@@ -50,8 +51,6 @@ struct Shard(Mutex<Option<Box<[Period; PERIODS]>>>);
 #[derive(Debug, Default)]
 struct Period {
     number: u64,
-    /// The time of its first request, since the start. `None` if it has none.
-    first: Option<Duration>,
     total: Counts,
     prefixes: Sketch<Prefix>,
     clients: Sketch<Sender>,
@@ -68,13 +67,19 @@ pub(crate) struct Sender {
 impl Default for Load {
     fn default() -> Self {
         let shards = (0..SHARDS).map(|_| Shard::default()).collect();
-        Self { started: runtime::now(), seed: RandomState::new().hash_one(0_u8), shards }
+        let phase = Duration::from_millis(now_ms() % (PERIOD_S * 1_000));
+        Self { started: runtime::now(), phase, seed: RandomState::new().hash_one(0_u8), shards }
     }
 }
 
 impl Load {
     pub fn add(&self, sender: Sender, keys: &Keys, outcome: Outcome<'_>) {
-        self.count(runtime::now().duration_since(self.started), sender, keys, outcome);
+        self.count(self.now(), sender, keys, outcome);
+    }
+
+    /// The time since the first period has begun.
+    fn now(&self) -> Duration {
+        runtime::now().duration_since(self.started) + self.phase
     }
 
     /// Not inlined, so that a profile shows its cost.
@@ -87,9 +92,8 @@ impl Load {
         let mut shard = self.shards[SHARD.with(|own| *own)].0.lock().unwrap_or_else(PoisonError::into_inner);
         let number = now.as_secs() / PERIOD_S;
         let period = &mut shard.get_or_insert_default()[number as usize % PERIODS];
-        if period.first.is_none() || period.number < number {
+        if period.number < number {
             period.number = number;
-            period.first = Some(now);
             period.total = Counts::default();
             period.prefixes.clear();
             period.clients.clear();
@@ -107,7 +111,7 @@ impl Load {
     }
 
     pub fn ranking(&self, by: Measure, auth: &Auth) -> Ranking {
-        self.ranking_at(runtime::now().duration_since(self.started), by, auth)
+        self.ranking_at(self.now(), by, auth)
     }
 
     fn ranking_at(&self, now: Duration, by: Measure, auth: &Auth) -> Ranking {
@@ -118,7 +122,7 @@ impl Load {
 
     /// The name of the client, and its rate.
     pub fn busiest_client(&self, by: Measure, auth: &Auth) -> Option<(String, f64)> {
-        let (_, clients) = self.clients(runtime::now().duration_since(self.started), by, auth);
+        let (_, clients) = self.clients(self.now(), by, auth);
         clients.first().map(|row| (row.name.clone(), row.rate(by)))
     }
 
@@ -135,7 +139,6 @@ impl Load {
         name: impl Fn(&L) -> (String, bool),
     ) -> (Row, Vec<Row>) {
         let mut total = Counts::default();
-        let mut first = now;
         let mut sums = HashMap::<L, Counts>::new();
         for shard in &self.shards {
             // A worker may wait for this lock, so the entries are only copied under it.
@@ -144,7 +147,6 @@ impl Load {
             for period in periods.iter().flat_map(|periods| periods.iter()) {
                 if period.number + PERIODS as u64 > now.as_secs() / PERIOD_S {
                     total += period.total;
-                    first = first.min(period.first.unwrap_or(now));
                     entries.extend(sketch(period).entries());
                 }
             }
@@ -153,7 +155,9 @@ impl Load {
                 *sums.entry(label).or_default() += counts;
             }
         }
-        let span = now.saturating_sub(first).max(SPAN_MIN);
+        // Also the time without requests counts, or the same load would rank higher at an idle member.
+        let newest = now - Duration::from_secs(now.as_secs() / PERIOD_S * PERIOD_S);
+        let span = Duration::from_secs(PERIOD_S * (PERIODS as u64 - 1)) + newest;
         let rows = sums.into_iter().map(|(label, counts)| {
             let (name, is_v2) = name(&label);
             Row { name, is_v2, ..Row::new(counts, span) }
@@ -209,6 +213,18 @@ mod tests {
         assert_eq!((prefixes[0].requests_per_s, prefixes[0].written_bytes_per_s), (10.0, 70.0));
         assert_eq!((total.requests, clients[0].requests, prefixes.len()), (351, 351, 2));
         assert!(at(140).prefixes.is_empty());
+    }
+
+    #[test]
+    fn a_burst_has_the_same_rate_at_a_busy_and_at_an_idle_member() {
+        let [busy, idle] = [Load::default(), Load::default()];
+        (0..105).for_each(|second| count(&busy, second * 1_000, "/steady/a", 0));
+        (0..250).for_each(|tick| count(&busy, 100_000 + tick * 20, "/large/a", 0));
+        (0..100).for_each(|tick| count(&idle, 100_000 + tick * 50, "/small/a", 0));
+        let at = |load: &Load| load.ranking_at(Duration::from_secs(105), Measure::Requests, &Auth::default());
+        let Ranking { prefixes, .. } = Ranking::sum(&[&at(&busy), &at(&idle)], Measure::Requests);
+        let rates = Vec::from_iter(prefixes.iter().map(|row| (row.name.as_str(), row.requests_per_s)));
+        assert_eq!(rates, [("/large/", 250.0 / 35.0), ("/small/", 100.0 / 35.0), ("/steady/", 1.0)]);
     }
 
     #[test]

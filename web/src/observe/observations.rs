@@ -11,7 +11,7 @@ use self::revision_times::{Period, RevisionTimes};
 use self::{
     json::{HexId, milliseconds, now_ms},
     samples::{Samples, Timed, push},
-    symptoms::{BackupHealth, ExpiringCertificate, Symptoms},
+    symptoms::{BackupHealth, ExpiringCertificate, Symptoms, new_terms},
 };
 use crate::{limits::connection::remote_addr, observe::metrics::slow_request::SlowRequest};
 use quorate_core::{
@@ -52,6 +52,9 @@ pub enum Event {
     Campaigned {
         /// The term for which it asks for votes.
         term: u64,
+        /// Whether the leader has asked it to take over.
+        #[serde(default)]
+        is_handover: bool,
     },
     /// The member has learned of a leader, or has lost it.
     LeaderChanged {
@@ -59,6 +62,9 @@ pub enum Event {
         term: u64,
         /// `None` while it knows no leader.
         leader: Option<HexId>,
+        /// Whether the member knows that the previous leader has handed over for this term.
+        #[serde(default)]
+        is_handover: bool,
     },
     /// The member has a connection to a peer.
     PeerConnected {
@@ -69,6 +75,9 @@ pub enum Event {
     PeerLost {
         /// The peer.
         member: HexId,
+        /// The time since its last answer to a ping. A connection to a peer that hangs ends only seconds later.
+        #[serde(default)]
+        silent_ms: u64,
     },
     /// The list of members has a new one.
     MemberAdded {
@@ -162,7 +171,8 @@ struct Recent {
     events: VecDeque<TimedEvent>,
     slow_periods: VecDeque<TimedEvent>,
     slow_requests: VecDeque<Value>,
-    peers: BTreeSet<HexId>,
+    /// The connected peers, with the times of their last answers.
+    peers: BTreeMap<HexId, u64>,
     dial_errors: BTreeMap<HexId, String>,
     certificate: Option<ExpiringCertificate>,
     backup: Option<BackupHealth>,
@@ -193,11 +203,22 @@ impl Observations {
     pub fn add(&self, event: Event) {
         let mut recent = self.recent();
         match event {
-            Event::PeerConnected { member } => drop(recent.peers.insert(member)),
-            Event::PeerLost { member } => drop(recent.peers.remove(&member)),
+            Event::PeerConnected { member } => drop(recent.peers.insert(member, now_ms())),
+            Event::PeerLost { member, .. } => drop(recent.peers.remove(&member)),
             _ => {}
         }
         push(&mut recent.events, TimedEvent { at_ms: now_ms(), event }, EVENTS_MAX);
+    }
+
+    /// Notes that a peer has answered a ping.
+    pub fn heard_from(&self, peer: MemberId) {
+        self.recent().peers.entry(HexId(peer)).and_modify(|at_ms| *at_ms = now_ms());
+    }
+
+    /// Adds [`Event::PeerLost`].
+    pub fn peer_lost(&self, member: HexId) {
+        let silent_ms = self.recent().peers.get(&member).map_or(0, |at_ms| now_ms().saturating_sub(*at_ms));
+        self.add(Event::PeerLost { member, silent_ms });
     }
 
     /// Starts recording state changes as events. Earlier changes may be replayed from the log.
@@ -255,7 +276,7 @@ impl Observations {
         self.0.wal_progress.fetch_add(1, Relaxed);
     }
 
-    /// Sets the state of the backup. A follower with `--backup-to` sets the default.
+    /// Sets the state of the backup. A follower with `--backup-to` sets an unknown one.
     pub fn set_backup(&self, backup: BackupHealth) {
         self.recent().backup = Some(backup);
     }
@@ -338,7 +359,7 @@ impl Observations {
     }
 
     pub(crate) fn connected_peers(&self) -> Vec<HexId> {
-        self.recent().peers.iter().copied().collect()
+        self.recent().peers.keys().copied().collect()
     }
 
     pub(crate) fn agreed(&self) -> u64 {
@@ -363,10 +384,18 @@ impl Observations {
     pub(crate) fn symptoms(&self, quota_bytes: i64) -> Symptoms {
         let certificate = self.recent().certificate.clone();
         let dial_errors = self.recent().dial_errors.clone().into_iter().collect();
-        let backup = self.recent().backup;
+        let backup = self.recent().backup.clone();
         let replaced =
             self.recent().replaced.clone().map(|(at_ms, name)| (now_ms().saturating_sub(at_ms), name));
-        Symptoms { backup, replaced, certificate, dial_errors, ..Symptoms::of(&self.samples(), quota_bytes) }
+        let new_terms = new_terms(&self.recent().events, now_ms());
+        Symptoms {
+            backup,
+            replaced,
+            certificate,
+            dial_errors,
+            new_terms,
+            ..Symptoms::of(&self.samples(), quota_bytes)
+        }
     }
 
     pub(crate) fn samples(&self) -> MutexGuard<'_, Samples> {
@@ -398,12 +427,12 @@ mod tests {
     #[test]
     fn only_the_newest_events_are_kept_and_slow_requests_displace_none() {
         let observations = Observations::default();
-        (0..2_000).for_each(|term| observations.add(Event::Campaigned { term }));
+        (0..2_000).for_each(|term| observations.add(Event::Campaigned { term, is_handover: false }));
         (0..2_000).for_each(|took| observations.count_slow(Duration::from_millis(took)));
         let events = observations.events();
         let campaigns = events.iter().filter(|timed| matches!(timed.event, Event::Campaigned { .. }));
         assert_eq!(campaigns.count(), EVENTS_MAX);
-        assert!(events.iter().any(|timed| timed.event == Event::Campaigned { term: 1_999 }));
+        assert!(events.iter().any(|timed| matches!(timed.event, Event::Campaigned { term: 1_999, .. })));
         let slow =
             |timed: &TimedEvent| if let Event::SlowRequests { count, .. } = timed.event { count } else { 0 };
         assert_eq!(events.iter().map(slow).sum::<u64>(), 2_000);

@@ -37,7 +37,7 @@ impl Cors {
     }
 }
 
-/// A page cannot change this header of a WebSocket, or of a request without an origin.
+/// A page can change this header, except for a WebSocket.
 pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
     headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 /// certificate does not contain the other name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Hosts {
-    /// The names in the member's own URLs. They restrict only web pages.
+    /// The names in the member's own URLs. They restrict only requests that may come from a web page.
     Own(BTreeSet<String>),
     /// The names in the flag, without ports. They restrict programs, too.
     Only(BTreeSet<String>),

@@ -6,9 +6,9 @@
 pub enum V2Access {
     /// No clients.
     Off,
-    /// All clients, with one exception: while v3 authentication is enabled and v2 authentication is not, only
-    /// v3 users with the role `root` are served. The operator evidently wants to keep strangers out, and the
-    /// permissions of v3 do not cover the v2 API.
+    /// All clients, with one exception: while v3 authentication is enabled, only v3 users with the role `root` are
+    /// served. The permissions of v3 do not cover the v2 API, and the v2 users and the role `guest` may be
+    /// leftovers from the time before etcd turned v2 off.
     #[default]
     Guarded,
     /// All clients, limited only by the users of v2, as in etcd 3.4.

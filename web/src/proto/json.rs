@@ -5,6 +5,7 @@
 //! protobuf. The decoded message shares the buffer of the protobuf, so decoding does not copy keys and values
 //! again.
 
+use crate::limits::LIST_ELEMENTS_MAX;
 use base64::{
     Engine as _, alphabet,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
@@ -58,7 +59,7 @@ pub struct Json<Q>(pub Q);
 impl<'de, Q: Name + Default> Deserialize<'de> for Json<Q> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut wire = Vec::new();
-        deserializer.deserialize_map(MessageVisitor { fields: fields(Q::NAME), wire: &mut wire })?;
+        deserializer.deserialize_any(MessageVisitor { fields: fields(Q::NAME), wire: &mut wire })?;
         Q::decode(Bytes::from(wire)).map(Self).map_err(D::Error::custom)
     }
 }
@@ -73,6 +74,10 @@ impl<'de> Visitor<'de> for MessageVisitor<'_> {
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a JSON object")
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        Err(E::invalid_type(shortened(text), &self))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
@@ -235,10 +240,20 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
         if self.kind().is_some() {
             return Err(A::Error::invalid_type(Unexpected::Seq, &self));
         }
+        let mut elements = 0;
         while list
             .next_element_seed(ValueVisitor { field: self.field, is_element: true, wire: self.wire })?
             .is_some()
-        {}
+        {
+            elements += 1;
+            // Lists of messages are those of a txn, which has its own limit.
+            if elements > LIST_ELEMENTS_MAX && !matches!(self.field.kind, Kind::Message(_)) {
+                let name = self.field.name;
+                return Err(A::Error::custom(format_args!(
+                    "`{name}` has more than {LIST_ELEMENTS_MAX} elements"
+                )));
+            }
+        }
         Ok(true)
     }
 
@@ -455,7 +470,7 @@ mod tests {
         invalid type: sequence, expected a string in base64 for `key` at line 1 column 9
         `key` is given twice at line 1 column 21
         invalid value: a long string, expected a string in base64 for `key` at line 1 column 1011
-        invalid type: sequence, expected a JSON object at line 1 column 0
+        invalid type: sequence, expected a JSON object at line 1 column 2
         "#);
     }
 

@@ -21,6 +21,7 @@ const ENDPOINTS: [(&str, &str, bool); quorate_web::CONSOLE_ENDPOINTS - 1] = [
     ("keys", "", false),
     ("history", r#"{"key":"YQ=="}"#, false),
     ("past", "", false),
+    ("deletions", "", false),
     ("search", r#"{"text":"a"}"#, false),
     ("leases", "", false),
     ("locks", "", false),
@@ -224,6 +225,9 @@ async fn a_user_finds_its_deleted_folder_until_the_compaction() {
         assert_eq!(shown, json!(["YS8=", keys, revision]));
         assert_eq!(child["newest"]["time"]["after_ms"].is_null(), revision <= 4);
     }
+    let (_, found) = call(&secured, &secured.alice, "deletions", "").await;
+    let [deletion] = &found["deletions"].as_array().unwrap()[..] else { panic!("{found}") };
+    assert_eq!(json!([deletion["revision"], deletion["keys"], deletion["common"]]), json!([5, 2, "YS8="]));
     write("/v3/kv/compaction", r#"{"revision":5}"#).await;
     assert_eq!(call(&secured, &secured.alice, "past", "").await.1["children"], json!([]));
     let (_, error) = call(&secured, &secured.alice, "past", r#"{"revision":4}"#).await;
@@ -285,9 +289,16 @@ async fn a_page_cannot_reach_a_member_under_the_name_of_its_site() {
     for (host, expected) in [("evil:2379", 421), ("localhost:2379", 200), ("10.0.0.1", 200), ("[::1]", 200)] {
         let put = || post("/v3/kv/put", r#"{"key":"YQ=="}"#);
         let of_page = put().insert_header(("Origin", format!("http://{host}")));
-        for (request, expected) in
-            [(put(), 200), (of_page, expected), (post("/console/api/keys", ""), expected)]
-        {
+        // A page may choose its user agent, and its GET has no origin.
+        let get = |path| TestRequest::get().uri(path).insert_header(("User-Agent", "curl/8"));
+        for (request, expected) in [
+            (put(), 200),
+            (of_page, expected),
+            (post("/console/api/keys", ""), expected),
+            (get("/v2/keys/"), expected),
+            (get("/debug/vars"), expected),
+            (get("/version"), 200),
+        ] {
             assert_eq!(
                 send(&local, &server, request.insert_header(("Host", host))).await.0,
                 expected,

@@ -2,6 +2,7 @@
 
 use crate::local::Local;
 use crate::transport::{Routes, grpc_routes};
+use aws_lc_rs::digest::{self, SHA256};
 use prometheus_client::registry::Registry;
 use quorate_core::types::Revision;
 use quorate_etcd::{DIGEST_BYTES, Database, FileBytes, Summary};
@@ -9,7 +10,6 @@ use quorate_web::{
     Options, SNAPSHOTS_MAX, ServerContext,
     proto::etcdserverpb::{self as pb, kv_client::KvClient, maintenance_client::MaintenanceClient},
 };
-use ring::digest::{self, SHA256};
 use tonic::{Code, Status, Streaming};
 
 const VALUE_BYTES: usize = 100_000;

@@ -305,7 +305,7 @@ impl<S: Service<actix_http::Request, Response = ServiceResponse, Error = Error>>
 }
 
 #[actix_rt::test]
-async fn only_v3_root_uses_v2_while_only_v3_has_authentication() {
+async fn only_v3_root_uses_v2_while_v3_has_authentication() {
     let client = client().await;
     client.put("/a", "value=1").await;
     let mut stream = client.open(Method::GET, "/a?wait=true&stream=true", "").await.into_body();
@@ -330,7 +330,13 @@ async fn only_v3_root_uses_v2_while_only_v3_has_authentication() {
 
     client.ask_as("root", Method::PUT, "/auth/users/root", r#"{"user":"root","password":"v2"}"#).await;
     assert_eq!(client.ask_as("root", Method::PUT, "/auth/enable", "").await, "200 ");
-    assert!(client.get("/a").await.starts_with("200 "), "the users of v2 decide from now on");
+    assert!(client.get("/a").await.starts_with("401 "), "the role guest admits nobody");
+    assert!(client.ask_as("root", Method::PUT, "/keys/a?value=3", "").await.starts_with("200 "));
+    client
+        .ask_as("root", Method::PUT, "/auth/users/eve", r#"{"user":"eve","password":"eve","roles":["root"]}"#)
+        .await;
+    assert!(client.ask_as("root", Method::GET, "/auth/users/eve", "").await.starts_with("200 "));
+    assert!(client.ask_as("eve", Method::GET, "/keys/a", "").await.contains("--enable-v2=true"));
 }
 
 #[actix_rt::test]

@@ -16,6 +16,9 @@ pub enum Dismissal {
     Cloned,
     /// A survivor has continued alone, with a log that ended at this entry.
     LeftBehind(LogId),
+    /// The cluster began empty, and this founder has never started in it, because it has the data of an earlier one.
+    /// A member finds this evidence itself, see [`super::Roster::yields_to`].
+    FoundedBeside(MemberId),
 }
 
 impl Dismissal {
@@ -43,6 +46,12 @@ impl Dismissal {
                  later writes. To keep them, run `quorate snapshot save FILE --data-dir DIRECTORY`. Then add this \
                  member again, with an empty data directory (and an empty --wal-dir)",
                 end.index
+            ),
+            Self::FoundedBeside(founder) => format!(
+                "member {member} has founded an empty cluster, but member {founder} of its --initial-cluster has the \
+                 data of an earlier one. Keep that member, and check that all volumes are mounted. If the data of the \
+                 others is lost, run `quorate recover` on that member, and add them again. To keep the new cluster \
+                 instead, stop that member and move its data away"
             ),
         }
     }

@@ -143,6 +143,22 @@ impl Roster {
         is_informed.then(|| may_be_wiped || self.lacks_confirmed(peer.member, peer.log_end))
     }
 
+    /// Whether the member `own` must stop, because its cluster was founded by mistake. The caller has the data of
+    /// another cluster that lists this member's address, and runs at the address of a founder that never started here.
+    /// An added member proves nothing, because it often still has an old disk.
+    #[must_use]
+    pub fn yields_to(&self, own: MemberId, caller: &PeerIdentity, peer_urls: &[String]) -> bool {
+        let is_absent = |founder: &Member| {
+            !self.has_started(founder.id) && founder.peer_urls.iter().any(|url| peer_urls.contains(url))
+        };
+        self.began_empty
+            && self.has_only_founders
+            && self.lists(own)
+            && !caller.fresh
+            && self.has_other_lineage(caller)
+            && self.members.iter().any(|founder| founder.id != own && is_absent(founder))
+    }
+
     /// Whether this is the id of a voter or a learner.
     #[must_use]
     pub fn lists(&self, member: MemberId) -> bool {

@@ -178,6 +178,32 @@ fn a_cluster_with_equal_flags_is_superseded_only_by_a_living_one_that_has_grown(
 }
 
 #[test]
+fn only_an_empty_cluster_yields_to_data_at_the_address_of_an_absent_founder() {
+    let member = |id: u64| Member {
+        id: MemberId(id),
+        name: String::new(),
+        peer_urls: vec![id.to_string()],
+        client_urls: Vec::new(),
+        is_learner: false,
+    };
+    let mut empty = Roster { began_empty: true, has_only_founders: true, ..roster(false) };
+    empty.members = vec![member(1), member(2)];
+    empty.lineage.id = Some(LineageId(1));
+    let yields = |roster: &Roster, lineage, url: &str| {
+        let caller = PeerIdentity { lineage: Some(LineageId(lineage)), ..peer(1, 1) };
+        roster.yields_to(MemberId(1), &caller, &[url.into()])
+    };
+    assert_eq!(
+        [yields(&empty, 2, "2"), yields(&empty, 1, "2"), yields(&empty, 2, "9")],
+        [true, false, false]
+    );
+    let restored = Roster { began_empty: false, ..empty.clone() };
+    let grown = Roster { has_only_founders: false, ..empty.clone() };
+    let complete = Roster { announced: roster(true).announced, ..empty };
+    assert!([restored, grown, complete].iter().all(|real| !yields(real, 2, "2")));
+}
+
+#[test]
 fn a_process_of_an_earlier_restore_does_not_outdate_its_successor() {
     let mut admission = admission();
     admission.opened(&PeerIdentity { lineage: Some(LineageId(5)), ..peer(9, 10) }, Channel::Control, START);

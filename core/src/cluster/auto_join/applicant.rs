@@ -112,6 +112,7 @@ impl Applicant {
                     reason.as_str()
                 }
                 JoinReply::Wait(reason) => reason.as_str(),
+                JoinReply::Running(_) => "has not answered the application",
             };
             reasons.push(format!("{}: {reason}", urls.join(",")));
         }

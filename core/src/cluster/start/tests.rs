@@ -243,6 +243,9 @@ fn member_without_state_votes_for_unknown_candidates() {
         if is_state_lost {
             consensus.lose_state();
         }
+        // A member takes part in elections only once its first write is durable.
+        consensus.flush(now, &mut Vec::new());
+        consensus.step(now, ConsensusInput::Durable(crate::types::WriteNumber(1)), &mut Vec::new());
         let message = RaftMessage::PreVote { end }.into();
         let mut effects = Vec::new();
         consensus.step(

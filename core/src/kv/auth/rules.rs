@@ -62,6 +62,19 @@ impl Auth {
         }
     }
 
+    /// Checks a stream whose token was accepted at the auth revision `login`. `None`: the stream has no token.
+    ///
+    /// # Errors
+    /// The password of the user has changed since then.
+    pub fn check_login(&self, caller: Caller, login: Option<AuthRevision>) -> Result<(), AuthError> {
+        match (self.account(caller), login) {
+            (Ok(Some(account)), Some(login)) if account.user.password_since > login => {
+                Err(AuthError::InvalidToken)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Checks a request that every user may make.
     ///
     /// # Errors

@@ -199,9 +199,7 @@ impl LeaseClock {
         let mut last = None;
         for (id, lease) in rest.by_ref().take(self.limits.loaded_at_once) {
             last = Some(*id);
-            if !tenure.timings.contains_key(id) {
-                tenure.load(*id, lease, &self.limits);
-            }
+            tenure.timing(*id, lease, &self.limits);
         }
         tenure.to_load = rest.next().and(last).map(Bound::Excluded);
     }
@@ -242,17 +240,29 @@ impl LeaseClock {
         }
     }
 
-    /// Replies to a request that a quorum has confirmed and whose state is applied. If an entry for the lease
+    /// Gives a lease its full time as soon as a keepalive arrives, and again at each of its repetitions. The reply may
+    /// have to wait for a quorum or for the log, which is not the client's fault. This promises nothing, so it needs
+    /// no quorum.
+    pub fn on_arrival(&mut self, now: Monotonic, call: LeaseCall) {
+        let (LeaseCall::KeepAlive(id), Some(tenure)) = (call, &mut self.tenure) else { return };
+        let Some(lease) = self.known.get(&id) else { return };
+        let deadline = now + seconds(lease.ttl_s);
+        let timing = tenure.timing(id, lease, &self.limits);
+        match timing.pending {
+            None => tenure.resume(id, Timing { deadline, ..timing }),
+            Some(Pending::Expiry) => {}
+            Some(_) => drop(tenure.timings.insert(id, Timing { deadline, ..timing })),
+        }
+    }
+
+    /// Replies to a request that a quorum has confirmed, once the entries about its lease are applied. If an entry for the lease
     /// is pending, the request waits for it.
     pub fn call(&mut self, now: Monotonic, caller: ReadId, call: LeaseCall, replies: &mut Vec<Answered>) {
         let (LeaseCall::KeepAlive(id) | LeaseCall::TimeToLive(id)) = call;
         let (Some(lease), Some(tenure)) = (self.known.get(&id), &mut self.tenure) else {
             return replies.push((caller, None));
         };
-        let timing = match tenure.timings.get(&id) {
-            Some(timing) => *timing,
-            None => tenure.load(id, lease, &self.limits),
-        };
+        let timing = tenure.timing(id, lease, &self.limits);
         if matches!(call, LeaseCall::TimeToLive(_)) {
             // Rounded down, and always below the TTL: some time has passed since the grant, even if this
             // clock has not advanced.
@@ -329,8 +339,12 @@ fn checkpoint_at(now: Monotonic, lease: &Lease, limits: &LeaseLimits) -> Monoton
 }
 
 impl Tenure {
-    /// Starts timing a lease that an earlier leader granted. Its time counts from this leader's election.
-    fn load(&mut self, id: LeaseId, lease: &Lease, limits: &LeaseLimits) -> Timing {
+    /// The timing of a lease. One that an earlier leader granted is loaded at its first use, and its time counts from
+    /// this leader's election.
+    fn timing(&mut self, id: LeaseId, lease: &Lease, limits: &LeaseLimits) -> Timing {
+        if let Some(timing) = self.timings.get(&id) {
+            return *timing;
+        }
         // The previous leader may have renewed the lease just before the election, so no earlier start is
         // safe. Without the checkpoint, a long lease would never expire if leaders change more often than its
         // TTL.

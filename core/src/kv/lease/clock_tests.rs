@@ -104,6 +104,15 @@ fn a_new_leader_restarts_leases_at_their_ttl_or_checkpoint() {
 }
 
 #[test]
+fn the_arrival_of_a_keepalive_delays_the_expiry_and_a_query_does_not() {
+    let mut clock = leading(limits(), &[(1, lease(5, None)), (2, lease(5, None))]);
+    clock.on_arrival(at(4), LeaseCall::KeepAlive(LeaseId(1)));
+    clock.on_arrival(at(4), LeaseCall::TimeToLive(LeaseId(2)));
+    assert_eq!(expired(&mut clock, at(8)), [2]);
+    assert_eq!(expired(&mut clock, at(9)), [1]);
+}
+
+#[test]
 fn a_new_leader_loads_leases_in_slices() {
     let leases: Vec<_> = (i64::MIN..i64::MIN + 5).map(|id| (id, lease(5, None))).collect();
     let mut clock = LeaseClock::new(

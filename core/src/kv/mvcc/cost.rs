@@ -1,10 +1,11 @@
-//! Bounds how many keys a command visits, using the counts in the index, before any key is visited.
+//! Bounds how many keys a command visits and what it writes, using the index, before any value is read.
 
+use super::index::Size;
 use super::read;
 use super::store::{KeyBounds, Store};
 use super::tree::Sum;
 use crate::command::walk::{Branches, Visitor, walk};
-use crate::command::{ApplyError, COMMAND_KEYS_MAX, Command, Op, Txn};
+use crate::command::{ApplyError, COMMAND_KEYS_MAX, Command, Op, Put, Txn, sum_over_puts};
 use crate::storage::StateReader;
 use crate::types::KeyRange;
 use core::convert::Infallible;
@@ -69,6 +70,15 @@ pub(crate) fn check<R: StateReader>(
 ) -> Result<(), ApplyError> {
     let allowed = store.index.sum().count.saturating_add(COMMAND_KEYS_MAX);
     if cost(store, command, older) > allowed { Err(ApplyError::TooManyKeys) } else { Ok(()) }
+}
+
+/// The most disk space of the rows that the puts with `ignore_value` in a command write.
+pub(crate) fn kept_bytes<R: StateReader>(store: &Store<R>, command: &Command) -> u64 {
+    let of_put = |put: &Put| {
+        let kept = put.ignore_value.then(|| store.index.get(&put.key)?.live()).flatten();
+        kept.map_or(0, |version| Size::of(&version).stored_bytes)
+    };
+    sum_over_puts(command, of_put)
 }
 
 fn count<R: StateReader>(store: &Store<R>, range: &KeyRange) -> u64 {

@@ -12,6 +12,7 @@ mod version;
 pub(crate) use leaf::{KeyRecord, LeafReader, LeafWriter, PackedLeaf};
 pub(crate) use marks::Marks;
 pub(crate) use size::Size;
+pub use size::Tombstones;
 pub(crate) use version::Version;
 
 use super::tree::{BTree, Leaf as _};
@@ -82,6 +83,18 @@ impl Index {
         self.count(Some(start), end, &|marks| marks.recounted > revision, &|record| {
             record.live().is_some_and(|live| live.create <= revision) || record.live_at(revision).is_some()
         })
+    }
+
+    /// The keys that `revision` has deleted. Visits the leaves that were written since, and that a compaction at the
+    /// next revision would change.
+    pub fn tombstones(&self, revision: Revision) -> Tombstones {
+        let mut sum = Tombstones::default();
+        let mut leaves = self.clone().into_leaves();
+        let may_have = |marks: &Marks| marks.written >= revision && marks.compactable <= revision.next();
+        while let Some(leaf) = leaves.next_marked(may_have) {
+            leaf.add_tombstones(revision, &mut sum);
+        }
+        sum
     }
 
     /// Removes at most `limit` versions that a compaction at `revision` has made unreadable, from one leaf.

@@ -12,6 +12,7 @@
 //! together with the position of the checkpoint. A start reads these leaves, and adds all changes since the
 //! checkpoint's first row. Compactions are not recorded, because a start repeats the last one.
 
+use super::allowance::Allowance;
 use super::deletion::Piece;
 use super::index::{Index, LeafReader, LeafWriter, Size, Version};
 use super::revision_id::{after, first_of};
@@ -51,6 +52,8 @@ const PART_ROWS_MIN: u64 = 2;
 pub(crate) const SORTED_BYTES_MAX: usize = 8 << 20;
 /// Fewer changes are not worth sorting.
 const SORTED_CHANGES_MIN: usize = 10_000;
+/// A start adds this many changes between two looks at the memory of the index.
+const UNMEASURED_CHANGES: usize = 64;
 
 /// The row numbers of a complete checkpoint, from `first` to before `end`. Empty if there is none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -98,11 +101,12 @@ impl IndexLog {
     pub fn note_piece(&mut self, piece: &Piece, batch: &mut WriteBatch) {
         self.flush(batch);
         self.append(PIECE, &postcard::to_allocvec(piece).expect("serialising to memory"), batch);
-        self.note_removed(piece.keys.into());
+        self.note_removed(piece.keys.into(), 0);
     }
 
-    pub const fn note_removed(&mut self, versions: u64) {
-        self.backlog_bytes += versions * REMOVED_VERSION_BYTES;
+    /// Until the next checkpoint, a start and the receiver of a snapshot still need the `freed_bytes` of memory.
+    pub fn note_removed(&mut self, versions: u64, freed_bytes: u64) {
+        self.backlog_bytes += freed_bytes.max(versions * REMOVED_VERSION_BYTES);
     }
 
     /// Adds the recorded changes to the batch. It must be the batch that has their rows.
@@ -159,17 +163,20 @@ impl IndexLog {
     /// Builds the index of a state that has reached `revision`. Only changes up to `imported` may be missing.
     ///
     /// # Errors
-    /// Rows are missing or damaged, or cannot be read.
+    /// Rows are missing or damaged, cannot be read, or exceed the allowance.
     pub fn load<R: StateReader>(
         reader: &R,
         checkpoint: Checkpoint,
         (revision, imported): (Revision, Revision),
+        allowance: &Allowance,
     ) -> Result<(Self, Index, Size), ReadFailed> {
         let mut log = Self { next_row: checkpoint.first, checkpoint, ..Self::default() };
         let mut leaves = LeafReader::default();
         let mut held = Vec::new();
         let parts = checkpoint.parts();
-        for (rows, part) in parts.iter().zip(R::read_each(&parts, |rows| Part::read(reader, rows))?) {
+        for (rows, part) in
+            parts.iter().zip(R::read_each(&parts, |rows| Part::read(reader, rows, allowance))?)
+        {
             leaves.append(part.leaves).ok_or_else(|| damaged(rows.start, "malformed leaves"))?;
             held.extend(part.changes);
             log.checkpoint_bytes += part.leaf_bytes;
@@ -177,7 +184,9 @@ impl IndexLog {
         }
         let (index, size) = leaves.finish();
         let last = RevisionId { main: index.marks().written.max(Revision(1)), sub: u32::MAX };
-        let mut replay = Replay { index, size, last, imported, waiting: Vec::new() };
+        let counted_bytes = index.marks().memory;
+        let mut replay =
+            Replay { index, size, last, imported, waiting: Vec::new(), allowance, counted_bytes };
         for (kind, body) in held {
             log.backlog_bytes += replay.add(kind, &body)?;
         }
@@ -205,7 +214,11 @@ struct Part {
 }
 
 impl Part {
-    fn read<R: StateReader>(reader: &R, rows: &Range<u64>) -> Result<Self, ReadFailed> {
+    fn read<R: StateReader>(
+        reader: &R,
+        rows: &Range<u64>,
+        allowance: &Allowance,
+    ) -> Result<Self, ReadFailed> {
         let mut part = Self::default();
         let mut next_row = rows.start;
         read_rows(reader, &mut next_row, &rows.end.to_be_bytes(), |row, kind, body| {
@@ -214,7 +227,8 @@ impl Part {
                 return Ok(());
             }
             part.leaf_bytes += body.len() as u64;
-            part.leaves.read(body).ok_or_else(|| damaged(row, "malformed leaves"))
+            part.leaves.read(body).ok_or_else(|| damaged(row, "malformed leaves"))?;
+            allowance.take(core::mem::take(&mut part.leaves.new_bytes))
         })?;
         if next_row < rows.end { Err(damaged(next_row, "the row is missing")) } else { Ok(part) }
     }
@@ -253,7 +267,7 @@ fn damaged_changes(why: String) -> ReadFailed {
 }
 
 /// An index to which the stored changes are added.
-struct Replay {
+struct Replay<'a> {
     index: Index,
     size: Size,
     /// The newest change so far.
@@ -261,6 +275,9 @@ struct Replay {
     imported: Revision,
     /// Changes that are not in the index yet, as they were stored.
     waiting: Vec<u8>,
+    allowance: &'a Allowance,
+    /// The memory of the index, as far as the allowance knows it.
+    counted_bytes: u64,
 }
 
 /// A stored change. The version stays packed, so that sorting moves few bytes.
@@ -271,7 +288,7 @@ struct Change<'a> {
     replaces: bool,
 }
 
-impl Replay {
+impl Replay<'_> {
     /// Returns the backlog of the row.
     fn add(&mut self, kind: u8, body: &[u8]) -> Result<u64, ReadFailed> {
         if kind == PIECE || self.waiting.len() + body.len() > knob!(SORTED_BYTES_MAX, 2_000) {
@@ -321,7 +338,19 @@ impl Replay {
             // The changes of one key keep their order.
             changes.sort_by_key(|change| change.key);
         }
-        changes.into_iter().try_for_each(|change| self.push(change)).map_err(damaged_changes)
+        for (number, change) in changes.into_iter().enumerate() {
+            if number % UNMEASURED_CHANGES == 0 {
+                self.count_memory()?;
+            }
+            self.push(change).map_err(damaged_changes)?;
+        }
+        self.count_memory()
+    }
+
+    fn count_memory(&mut self) -> Result<(), ReadFailed> {
+        let new_bytes = self.index.marks().memory.saturating_sub(self.counted_bytes);
+        self.counted_bytes += new_bytes;
+        self.allowance.take(new_bytes)
     }
 
     /// Removes a change from the front of `changes`, and checks that none is missing before it.

@@ -196,7 +196,7 @@ impl<R: StateReader> Store<R> {
 
     /// The memory of the index. Takes constant time.
     pub fn index_bytes(&self) -> u64 {
-        self.index.marks().memory.bytes
+        self.index.marks().memory
     }
 
     /// The version that a change has replaced. A put that creates its key has none, even if the same txn has

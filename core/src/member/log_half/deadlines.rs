@@ -5,7 +5,7 @@ use crate::command::{Command, Compact, RequestError};
 use crate::member::io::{LogEffect, MemberEvent};
 use crate::member::reads::Overdue;
 use crate::types::timeline::Timeline;
-use crate::types::{Monotonic, Now};
+use crate::types::{Monotonic, Now, Revision};
 use crate::v2::{self, NodePath};
 use alloc::vec::Vec;
 
@@ -27,11 +27,15 @@ impl LogHalf {
         let due = self.auto_compaction.take_due(now.monotonic, self.revision, self.compacted);
         let Some(revision) = due else { return };
         if self.is_open && self.consensus.status().leader == Some(self.member) {
-            out.push(LogEffect::Event(MemberEvent::Compacting(revision)));
-            let request = self.next_request();
-            let command = Command::Compact(Compact { revision, physical: false });
-            self.propose_own(now, request, &command, out);
+            self.compact(now, revision, out);
         }
+    }
+
+    pub(super) fn compact(&mut self, now: Now, revision: Revision, out: &mut Vec<LogEffect>) {
+        out.push(LogEffect::Event(MemberEvent::Compacting(revision)));
+        let request = self.next_request();
+        let command = Command::Compact(Compact { revision, physical: false });
+        self.propose_own(now, request, &command, out);
     }
 
     pub(super) fn expire(&mut self, now: Now, out: &mut Vec<LogEffect>) {

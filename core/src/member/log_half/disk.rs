@@ -1,14 +1,21 @@
 //! Carries out the decisions of [`crate::member::disk`].
 
 use super::LogHalf;
-use crate::command::{Alarm, AlarmChange, AlarmKind, Command, RequestError, decode_command, growth_bytes};
+use crate::command::{
+    Alarm, AlarmChange, AlarmKind, Command, Prepared, RequestError, decode_command, growth_bytes,
+};
 use crate::consensus::{
-    DiskShortage, Entry, Envelope, Message, Payload, RaftMessage, ShortageKind, SnapshotMessage,
+    ConsensusInput, DiskShortage, Entry, Envelope, Message, Payload, RaftMessage, ShortageKind,
+    SnapshotMessage,
 };
 use crate::member::disk::DiskSpace;
 use crate::member::io::{LogEffect, MemberEvent, ToStateHalf};
 use crate::types::Now;
 use alloc::vec::Vec;
+use core::time::Duration;
+
+/// Interval after which a member without room repeats its requests for a snapshot and for a compaction.
+const REMEDY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl LogHalf {
     /// Whether the member has dropped an append for lack of room, and may drop the next one.
@@ -24,7 +31,10 @@ impl LogHalf {
         let is_exhausted = self.disk.is_exhausted();
         if is_exhausted != was_exhausted {
             out.push(LogEffect::Event(MemberEvent::DiskExhausted(is_exhausted)));
-            out.push(LogEffect::State(ToStateHalf::HoldRows(is_exhausted)));
+        }
+        let row_room = self.disk.row_room_bytes();
+        if core::mem::replace(&mut self.limits_rows, row_room.is_some()) || self.limits_rows {
+            out.push(LogEffect::State(ToStateHalf::RowRoom(row_room.unwrap_or(u64::MAX))));
         }
         let before = self.shortage;
         let after = self.disk.shortage();
@@ -44,17 +54,46 @@ impl LogHalf {
             out.push(LogEffect::State(ToStateHalf::SyncThrough(self.applied)));
         }
         self.change_disk_alarm(now, out);
+        self.seek_room(now, out);
     }
 
-    /// Rejects a command of this size that adds data, if no quorum has room. Applying would reject the
+    /// Takes the steps that end a shortage after an operator has deleted keys and compacted.
+    fn seek_room(&mut self, now: Now, out: &mut Vec<LogEffect>) {
+        let Some(leader) = self.consensus.status().leader else { return };
+        if now.monotonic < self.seek_room_at || self.is_stopping {
+            return;
+        }
+        let wants_snapshot = self.disk.wants_snapshot() && leader != self.member;
+        if wants_snapshot {
+            let first = self.consensus.last().index.next().next();
+            self.step_consensus(now, ConsensusInput::AskForState { first }, out);
+        }
+        let compaction = if self.disk.declines_for_memory() {
+            self.disk.memory.compaction_for_snapshot()
+        } else {
+            let is_possible = self.revision > self.compacted && !self.disk.stays_behind;
+            self.disk.memory.compaction_for_state(self.disk.size, self.compacted).filter(|_| is_possible)
+        };
+        if let Some(revision) = compaction {
+            self.compact(now, revision, out);
+        }
+        if wants_snapshot || compaction.is_some() {
+            self.seek_room_at = now.monotonic + REMEDY_INTERVAL;
+        }
+    }
+
+    /// Rejects a command that adds data, if no quorum has room. Applying would reject the
     /// command, too, but only after every member has written it to its WAL.
     pub(super) fn check_disk(
         &mut self,
         now: Now,
-        bytes: usize,
+        prepared: &Prepared,
         out: &mut Vec<LogEffect>,
     ) -> Result<(), RequestError> {
-        self.consensus.set_room(self.disk.judge(bytes));
+        if !self.disk.admits_kept(prepared.kept_bytes, self.consensus.configuration().peer_urls.len()) {
+            return Err(RequestError::NoSpace);
+        }
+        self.consensus.set_room(self.disk.judge(prepared.command.len() + prepared.kept_bytes as usize));
         if self.consensus.voter_without_room().is_some() {
             self.change_disk_alarm(now, out);
         } else if self.alarms.disk.is_none() {
@@ -79,8 +118,7 @@ impl LogHalf {
                 return None;
             }
             Message::Snapshot(SnapshotMessage::Offer(offer))
-                if offer.last.index >= self.applied
-                    && !self.disk.admits_snapshot(now.monotonic, offer.id, offer.bytes) =>
+                if offer.last.index >= self.applied && !self.disk.admits_snapshot(now.monotonic, offer) =>
             {
                 self.consensus.decline_leadership();
                 out.push(LogEffect::State(ToStateHalf::DropUnfinished));

@@ -44,9 +44,10 @@ impl LogHalf {
         match dismissal {
             Dismissal::OldCopy(acknowledged) if has(acknowledged) => {}
             Dismissal::Cloned if !self.stays_cloned(now) => {}
-            Dismissal::OldCopy(_) | Dismissal::OldIncarnation | Dismissal::Cloned => {
-                self.stop_outdated(dismissal, out)
-            }
+            Dismissal::OldCopy(_)
+            | Dismissal::OldIncarnation
+            | Dismissal::Cloned
+            | Dismissal::FoundedBeside(_) => self.stop_outdated(dismissal, out),
             // By the rule of elections (Raft §5.4.1), the survivor has every committed entry of this log.
             Dismissal::LeftBehind(kept) if last <= kept => self.is_removed = true,
             Dismissal::LeftBehind(_) => out.push(LogEffect::Fatal(dismissal.explain(self.member))),

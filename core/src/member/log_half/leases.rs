@@ -6,15 +6,15 @@
 //! read for all of them. The read round that confirms this read also confirms the calls.
 
 use super::{LogEffect, LogHalf};
-use crate::command::encode_command;
-use crate::consensus::{ConsensusInput, LeaseMessage, Proposal};
+use crate::command::{encode_command, leases_of};
+use crate::consensus::{ConsensusInput, LeaseMessage, Payload, Proposal};
 use crate::kv::lease::clock::{Answered, LeaseClock};
 use crate::kv::lease::{Lease, LeaseCall, LeaseChange, LeaseClockCounts, LeaseLimits};
 use crate::member::io::ToStateHalf;
 use crate::member::request::MemberReply;
 use crate::types::{LeaseId, LogIndex, MemberId, Monotonic, Now, ReadId, Term};
 use alloc::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     vec::Vec,
 };
 use core::time::Duration;
@@ -61,10 +61,10 @@ impl Leases {
         }
     }
 
-    pub(super) fn gather(&mut self, calls: impl IntoIterator<Item = Call>) {
-        let before = self.gathered.len();
-        self.gathered.extend(calls);
-        self.open += self.gathered.len() - before;
+    pub(super) fn gather(&mut self, now: Monotonic, (caller, call): Call) {
+        self.clock.on_arrival(now, call);
+        self.gathered.push((caller, call));
+        self.open += 1;
     }
 
     pub(super) fn counts(&self) -> LeaseClockCounts {
@@ -205,9 +205,12 @@ impl LogHalf {
             LeaseMessage::Request(mut calls) => {
                 // Rejected calls return together. So a batch that had to fit as a whole might never be accepted.
                 let room = self.leases.calls_max.saturating_sub(self.leases.open);
-                let rejected: Vec<ReadId> =
-                    calls.drain(room.min(calls.len())..).map(|(caller, _)| caller).collect();
-                self.leases.gather(calls);
+                let mut rejected = Vec::new();
+                for (caller, call) in calls.drain(room.min(calls.len())..) {
+                    self.leases.clock.on_arrival(now.monotonic, call);
+                    rejected.push(caller);
+                }
+                calls.into_iter().for_each(|call| self.leases.gather(now.monotonic, call));
                 if !rejected.is_empty() {
                     self.leases.outbox.push((from, LeaseMessage::Rejected(rejected)));
                 }
@@ -225,7 +228,7 @@ impl LogHalf {
         }
     }
 
-    /// If the confirmed read was for lease calls, answers them once `index` is applied. Returns whether the
+    /// If the confirmed read was for lease calls, answers each once it knows enough of the log. Returns whether the
     /// read was for lease calls.
     pub(super) fn on_lease_round(
         &mut self,
@@ -244,10 +247,27 @@ impl LogHalf {
         } else {
             // The clock knows only applied entries. It could renew a lease whose revocation is committed, or
             // deny one whose grant is.
-            out.push(LogEffect::State(ToStateHalf::ReportApplied { index }));
-            self.leases.confirmed.push_back((index, calls));
+            let changing = self.leases_changing_through(index);
+            let (ready, waiting): (Vec<Call>, Vec<Call>) = calls
+                .into_iter()
+                .partition(|(_, call)| matches!(call, LeaseCall::KeepAlive(id) if !changing.contains(id)));
+            self.call_clock(now, ready);
+            if !waiting.is_empty() {
+                out.push(LogEffect::State(ToStateHalf::ReportApplied { index }));
+                self.leases.confirmed.push_back((index, waiting));
+            }
         }
         true
+    }
+
+    /// The leases that are named in unapplied entries through `last`.
+    fn leases_changing_through(&self, last: LogIndex) -> BTreeSet<LeaseId> {
+        let entry = |index| self.consensus.entry(LogIndex(index)).expect("unapplied entries are in memory");
+        let leases = (self.applied.0 + 1..=last.0).flat_map(|index| match &entry(index).payload {
+            Payload::Command { command, .. } => leases_of(command),
+            _ => Vec::new(),
+        });
+        leases.collect()
     }
 
     /// If the failed read was for lease calls, rejects them. Returns whether the read was for lease calls.

@@ -48,6 +48,7 @@ impl LogHalf {
             ToLogHalf::Undecided => self.raise_for_cluster(now, AlarmKind::Corrupt, out),
             ToLogHalf::OutdatedLeader(peer) => self.on_outdated_leader(now, peer, out),
             ToLogHalf::FeatureLevel { cluster, due } => self.on_feature_level(now, cluster, due, out),
+            ToLogHalf::Oversized(snapshot) => self.disk.memory.on_oversized(now.monotonic, *snapshot),
             ToLogHalf::Installable(installable) => {
                 self.step_consensus(now, ConsensusInput::Install(*installable), out)
             }

@@ -12,9 +12,11 @@
 //!          Idle        Awaiting ─ the log confirms it durably ─> the state half swaps
 //! ```
 
+use super::super::index_memory::snapshot_allowance;
 use super::super::io::{StateEffect, StoreWork, ToLogHalf};
-use super::{Rows, SnapshotEvent, SnapshotLimits, Window, send_message};
+use super::{PATIENCE, Rows, SnapshotEvent, SnapshotLimits, Window, send_message};
 use crate::consensus::{Chunk, Installable, Snapshot, SnapshotMessage};
+use crate::kv::mvcc::allowance::Allowance;
 use crate::machine::{self, Machine};
 use crate::storage::{Position, ReadFailed, StateReader, WriteBatch};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, SnapshotId, StateNumber, WriteNumber};
@@ -26,12 +28,11 @@ use alloc::{
 };
 use core::time::Duration;
 
-/// A sender that answered within this many times [`SnapshotLimits::retry`] is not replaced by another.
-const PATIENCE: u32 = 4;
-
 #[derive(Debug)]
 pub(in super::super) struct Incoming<R: StateReader> {
     limits: SnapshotLimits,
+    /// See [`crate::member::MemberSettings::index_bytes`].
+    index_bytes: u64,
     /// The directory of the current state. A received state goes to the next one.
     state: StateNumber,
     transfer: Option<Transfer<R>>,
@@ -87,9 +88,10 @@ pub(in super::super) struct Received<R: StateReader> {
 }
 
 impl<R: StateReader> Incoming<R> {
-    pub fn new(limits: SnapshotLimits, state: StateNumber, now: Monotonic) -> Self {
+    pub fn new(limits: SnapshotLimits, index_bytes: u64, state: StateNumber, now: Monotonic) -> Self {
         Self {
             limits,
+            index_bytes,
             state,
             transfer: None,
             pause_until: Monotonic::default(),
@@ -298,13 +300,20 @@ impl<R: StateReader> Incoming<R> {
         self.fail(now, reason, out);
     }
 
-    /// `open` builds a machine from the complete state.
+    /// Drops a complete state that exceeds the memory. The sender then offers its newest state.
+    fn decline(&mut self, now: Monotonic, failed: &ReadFailed, out: &mut Vec<StateEffect<R>>) {
+        let Some(Transfer { from, snapshot, .. }) = &self.transfer else { return };
+        out.push(StateEffect::Log(ToLogHalf::Oversized(Box::new(snapshot.clone()))));
+        send_message(*from, SnapshotMessage::Over { snapshot: snapshot.id }, out);
+        self.fail(now, failed.reason().into(), out);
+    }
+
+    /// `current` is the machine that the received state would replace.
     pub fn on_stored(
         &mut self,
         now: Monotonic,
         reader: R,
-        (applied, replaces): (LogIndex, bool),
-        open: impl FnOnce(R) -> Result<Machine<R>, ReadFailed>,
+        current: &Machine<R>,
         out: &mut Vec<StateEffect<R>>,
     ) {
         let state = self.next();
@@ -320,31 +329,29 @@ impl<R: StateReader> Incoming<R> {
                 transfer.phase = Phase::Syncing;
                 out.push(StateEffect::Store(StoreWork::SyncState { state }));
             }
-            Phase::Syncing => self.open(now, reader, (applied, replaces), open, out),
+            Phase::Syncing => self.open(now, reader, current, out),
             Phase::Opening { .. } | Phase::Deciding(_) | Phase::Awaiting(..) => {}
         }
     }
 
-    fn open(
-        &mut self,
-        now: Monotonic,
-        reader: R,
-        (applied, replaces): (LogIndex, bool),
-        open: impl FnOnce(R) -> Result<Machine<R>, ReadFailed>,
-        out: &mut Vec<StateEffect<R>>,
-    ) {
+    fn open(&mut self, now: Monotonic, reader: R, current: &Machine<R>, out: &mut Vec<StateEffect<R>>) {
         let state = self.next();
         let Some(transfer) = &mut self.transfer else { return };
-        if transfer.snapshot.last.index < applied {
+        if transfer.snapshot.last.index < current.applied().index {
             return self.on_unneeded(out);
         }
         let id = transfer.snapshot.id;
-        let opened = open(reader.clone()).and_then(|machine| Ok((machine.describe(&reader, id)?, machine)));
+        let used_bytes = current.view().state_size().memory_bytes;
+        let allowance = Allowance::new(snapshot_allowance(self.index_bytes, used_bytes));
+        let opened = current
+            .open_another(reader.clone(), &allowance)
+            .and_then(|machine| Ok((machine.describe(&reader, id)?, machine)));
         let machine = match opened {
             Ok((Some(received), machine)) if transfer.snapshot.is_like(received.clone()) => machine,
             Ok(_) => {
                 return self.reject(now, "the received state differs from the offered state".into(), out);
             }
+            Err(failed) if allowance.is_exceeded() => return self.decline(now, &failed, out),
             Err(failed) => return self.reject(now, format!("cannot open the received state: {failed}"), out),
         };
         let Snapshot { last, ref configuration, .. } = transfer.snapshot;
@@ -353,7 +360,7 @@ impl<R: StateReader> Incoming<R> {
             configuration: configuration.clone(),
             time: machine.v2_times().0,
             state,
-            replaces,
+            replaces: current.is_diverged(),
         };
         transfer.phase = Phase::Deciding(Box::new(Received { machine, state }));
         out.push(StateEffect::Log(ToLogHalf::Installable(Box::new(installable))));
@@ -460,7 +467,6 @@ impl<R: StateReader> Incoming<R> {
 mod tests {
     use super::*;
     use crate::testkit::MemoryStore;
-    use crate::types::{Incarnation, Revision, Term};
 
     /// A diverged member asks for a state only while it is not busy, and serves no request meanwhile.
     #[test]
@@ -468,17 +474,8 @@ mod tests {
         let limits = SnapshotLimits::default();
         let start = Monotonic::default();
         let sender = MemberId(2);
-        let snapshot = Snapshot {
-            id: SnapshotId { sender, incarnation: Incarnation(1), number: 1 },
-            last: LogId { term: Term(1), index: LogIndex(9) },
-            digest: 0,
-            revision: Revision(1),
-            compact_revision: Revision(-1),
-            configuration: Default::default(),
-            confirmed_logs: Default::default(),
-            bytes: 0,
-        };
-        let mut incoming = Incoming::new(limits, StateNumber(0), start);
+        let snapshot = Snapshot::of_size(0);
+        let mut incoming = Incoming::new(limits, u64::MAX, StateNumber(0), start);
         incoming.on_offer(start, sender, snapshot, LogIndex(9), true, &mut Vec::new());
         incoming.on_begun(start, &MemoryStore::default(), &mut Vec::new());
         assert!(incoming.is_busy(start + limits.retry));

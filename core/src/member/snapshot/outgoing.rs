@@ -8,7 +8,9 @@
 //! learns whether the last chunks were lost.
 
 use super::super::io::{StateEffect, ToLogHalf};
-use super::{ChunkRead, Needed, Part, ReadChunk, Rows, SnapshotEvent, SnapshotLimits, Window, send_message};
+use super::{
+    ChunkRead, Needed, PATIENCE, Part, ReadChunk, Rows, SnapshotEvent, SnapshotLimits, Window, send_message,
+};
 use crate::consensus::{Snapshot, SnapshotMessage};
 use crate::machine::Machine;
 use crate::storage::{Position, ReadFailed, StateReader};
@@ -166,6 +168,21 @@ impl<R: StateReader> Outgoing<R> {
         self.pin = Some(Pin { snapshot, reader, needed });
         self.sending.values_mut().for_each(|sending| *sending = Sending::begun(now));
         Ok(true)
+    }
+
+    /// Offers the current state instead of a larger one that no member fetches. The members may lack the room for
+    /// that one, and it keeps deleted keys in this member's memory and on its disk.
+    pub fn offer_smaller(&mut self, now: Monotonic, machine: &Machine<R>, out: &mut Vec<StateEffect<R>>) {
+        let Some(Pin { snapshot, .. }) = &self.pin else { return };
+        let is_silent = |sending: &Sending| now.since(sending.heard) >= self.limits.retry * PATIENCE;
+        let is_due = self.sending.values().any(|sending| sending.offer_at <= now);
+        if is_due
+            && self.sending.values().all(is_silent)
+            && machine.has_shrunk_since(snapshot)
+            && let Err(failed) = self.pin(now, snapshot.last.index.next(), machine)
+        {
+            out.push(StateEffect::Fatal(format!("cannot read the state for a snapshot: {failed}")));
+        }
     }
 
     pub fn on_fetch(

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::consensus::{DigestMessage, DigestOf};
-use crate::member::agreement::DigestEvent;
+use crate::member::agreement::{DigestEvent, Dispute};
 use crate::types::MemberId;
 
 impl<R: StateReader> StateHalf<R> {
@@ -84,11 +84,12 @@ impl<R: StateReader> StateHalf<R> {
         }
         let newest = self.agreement.newest().map(|(of, digest)| DigestMessage::Is { of, digest });
         out.extend(newest.map(|message| StateEffect::Log(ToLogHalf::Digest(message))));
-        let disputed = self.disputed();
-        if let Some(of) = disputed.filter(|_| self.agreement.was_disputed) {
-            self.raise_corrupt(now, DigestEvent::Undecided(of), out);
+        match self.machine.configuration().and_then(|configuration| self.agreement.on_repeat(configuration)) {
+            // The missing voter may never have taken the disputed digest, but all can take a new one of the keys.
+            Some(Dispute::AskAgain) => self.scrubber.ask_at = now,
+            Some(Dispute::GiveUp(of)) => self.raise_corrupt(now, DigestEvent::Undecided(of), out),
+            None => {}
         }
-        self.agreement.was_disputed = disputed.is_some();
     }
 
     fn send_digest(&mut self, now: Monotonic, of: DigestOf, digest: u128, out: &mut Vec<StateEffect<R>>) {

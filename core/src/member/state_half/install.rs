@@ -71,25 +71,14 @@ impl<R: StateReader> StateHalf<R> {
             | ToStateHalf::ReportApplied { .. }
             | ToStateHalf::Durable { .. }
             | ToStateHalf::SyncThrough(_)
-            | ToStateHalf::HoldRows(_)
+            | ToStateHalf::SyncNow(_)
+            | ToStateHalf::RowRoom(_)
             | ToStateHalf::SaveSpace(_)
             | ToStateHalf::Short(_)
             | ToStateHalf::Digest { .. } => {
                 unreachable!("not a snapshot message")
             }
         }
-    }
-
-    pub(super) fn on_stored(&mut self, now: Now, reader: R, out: &mut Vec<StateEffect<R>>) {
-        let machine = &self.machine;
-        let replaces = machine.is_diverged();
-        self.incoming.on_stored(
-            now.monotonic,
-            reader,
-            (machine.applied().index, replaces),
-            |reader| machine.open_another(reader),
-            out,
-        );
     }
 
     /// Replaces the state once the log durably continues after the new one.
@@ -118,6 +107,7 @@ impl<R: StateReader> StateHalf<R> {
         self.scrubber.restart();
         self.end_unknown_requests(out);
         self.held = Held::default();
+        self.tombstones.forget();
         self.unsynced.clear();
         self.sync = SyncProgress { begun_at: last, wanted: self.sync.wanted, ..SyncProgress::default() };
         self.synced = last;

@@ -172,6 +172,29 @@ fn a_damaged_segment_is_removed_and_never_reused() {
 }
 
 #[test]
+fn a_purge_leaves_no_earlier_file_and_no_spare_one() {
+    let (mut planner, mut disk) = started();
+    for index in 3..40 {
+        planner.append(&Record::Entry(entry(1, index, 3_000)));
+        planner.release(LogIndex(index - 1));
+        write(&mut planner, &mut disk);
+    }
+    let last = planner.purge();
+    let ops = write(&mut planner, &mut disk);
+    assert!(ops.contains(&WalOp::Remove { segment: last.next() }), "no spare file was tried: {ops:?}");
+    assert_eq!(disk.recover().unwrap().entries.last(), Some(&entry(1, 39, 3_000)));
+    planner.release(LogIndex(39));
+    // An idle member must write, too, because only a write removes files.
+    while disk.files.len() > 1 {
+        planner.idle();
+        write(&mut planner, &mut disk);
+    }
+    assert_eq!(disk.files.keys().collect::<Vec<_>>(), [&last.next()]);
+    let recovered = disk.recover().unwrap();
+    assert_eq!((recovered.base.index, recovered.entries.len()), (LogIndex(39), 0));
+}
+
+#[test]
 fn surplus_spare_segments_are_removed() {
     let (mut planner, mut disk) = started();
     for index in 3..40 {

@@ -15,10 +15,15 @@ use std::{
     io::{Read, Write},
     net::TcpStream,
     process::Command,
+    thread::sleep,
+    time::Duration,
 };
 
+const SCRAPE_PAUSE: Duration = Duration::from_millis(100);
+
 /// The headings of the page. A metric belongs to the heading with the longest part of its name.
-const SECTIONS: [(&str, &str); 8] = [
+const SECTIONS: [(&str, &str); 9] = [
+    ("The verdict", "quorate_verdict_"),
     ("Raft and membership", "etcd_server_ cluster_version feature_level"),
     (
         "Requests",
@@ -67,7 +72,10 @@ fn of_a_member() -> String {
     ] {
         request(&member, method_and_path, body);
     }
-    request(&member, "GET /metrics", "") + &fs::read_to_string(folder.path().join("backup.prom")).unwrap()
+    // On a busy machine, the first scrape does not wait long enough for the verdict.
+    let mut scrapes = (0..100).map(|_| request(&member, "GET /metrics", "")).inspect(|_| sleep(SCRAPE_PAUSE));
+    let metrics = scrapes.find(|text| text.contains("quorate_verdict_finding{")).expect("no verdict");
+    metrics + &fs::read_to_string(folder.path().join("backup.prom")).unwrap()
 }
 
 /// The metrics of events that need other members and failures.

@@ -86,6 +86,7 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted> {
     let file = || places.database().display().to_string();
     let database = DatabaseFile::database(&places.database(), None)?;
     let mut state = EtcdState::read(&database).with_context(file)?;
+    state.require_known_release().map_err(anyhow::Error::msg)?;
     // The checkpoints in the log are skipped, so other members would have other ones.
     state.forget_lease_checkpoints();
     let applied = state.applied.index;

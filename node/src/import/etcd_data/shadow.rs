@@ -16,7 +16,9 @@ use super::{
 use crate::{
     clock::Clock,
     import::{DatabaseFile, IMPORTED_STATE, exists, rename},
-    storage::{data_dir::DataDir, disk_bytes, durable, error::StorageError, wal::LOST_AND_FOUND},
+    storage::{
+        data_dir::DataDir, disk_bytes, durable, error::StorageError, state::StateStore, wal::LOST_AND_FOUND,
+    },
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_core::{
@@ -338,6 +340,14 @@ impl Shadow {
         // Without its state, the shadow begins again in any case.
         let _ = shadow.save();
         Ok(applied)
+    }
+
+    /// Ends the shadow in `path`, and deletes its state, which is not encrypted.
+    pub(super) fn discard(path: &Path, places: &Places, flags: Flags) -> Result<()> {
+        let mut shadow = Self::wait_and_open(path, places, flags)?;
+        shadow.record.run = None;
+        shadow.save()?;
+        Ok(StateStore::delete(&shadow.directory.states().path(IMPORTED_STATE))?)
     }
 
     fn wait_and_open(path: &Path, places: &Places, flags: Flags) -> Result<Self> {

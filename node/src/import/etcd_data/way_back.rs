@@ -17,7 +17,10 @@ use super::{
 };
 use crate::{
     import::{DatabaseFile, exists, rename},
-    startup::recover::{Found, Phases},
+    startup::{
+        own_backup,
+        recover::{Found, Phases},
+    },
     storage::{
         data_dir::{self, DataDir},
         durable,
@@ -105,12 +108,14 @@ impl WayBack<'_> {
         if data_dir::has_log_of_etcd(&places.log) {
             ensure!(
                 exists(&marker)?,
-                "{} has the data of etcd already; start etcd on it",
+                "{} has the data of etcd already; nothing was changed. If Quorate has run on a copy of this directory, \
+                 only that copy has the later writes: run this command with the --data-dir of Quorate, which is \
+                 /var/lib/quorate/default for its packages",
                 self.root.display()
             );
             // A running etcd needs its spare log file, which looks like one of Quorate.
             let _lock = places.lock(FlockArg::LockExclusiveNonblock)?;
-            return move_aside(&places).map(|()| None);
+            return self.finish(&places).map(|()| None);
         }
         ensure!(
             data_dir::has_own_data(self.root, &places.log) && wal::has_segments(&places.log),
@@ -181,13 +186,28 @@ impl WayBack<'_> {
         let _lock = places.lock(FlockArg::LockExclusiveNonblock)?;
         // From here on, etcd starts on the directory, and Quorate does not.
         write_file(places, &places.log.join(FIRST_LOG), |file| file.write_all(&log_file))?;
-        move_aside(places)?;
+        self.finish(places)?;
         Ok(WentBack {
             identity: log.identity.clone(),
             term: log.term,
             revision: end.revision(),
             cluster_version,
         })
+    }
+
+    /// The size of etcd's database, once [`Self::go`] has succeeded.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn database_bytes(&self) -> Result<u64> {
+        let path = Places::of(self.root, self.wal).database();
+        Ok(fs::metadata(&path).with_context(|| format!("cannot read {}", path.display()))?.len())
+    }
+
+    fn finish(&self, places: &Places) -> Result<()> {
+        // It has only the rest of a trial restore, or a socket of an earlier release, which kubeadm cannot copy.
+        let _ = fs::remove_dir_all(self.root.join(own_backup::FOLDER));
+        move_aside(places)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Replaces the pseudo-header `:authority` of requests before the HTTP/2 library reads it.
 //!
 //! Some clients send an authority that is not a host name: a path, their list of endpoints, or an empty text.
-//! The library rejects such requests while it reads the headers, and has no option to accept them. Nothing in
-//! this server depends on the authority, so each value is replaced by a valid one.
+//! The library rejects such requests while it reads the headers, and has no option to accept them. gRPC does
+//! not depend on the authority, so each invalid value is replaced by a valid one.
 //!
 //! With header compression (RFC 7541), both sides keep a table of earlier headers. A value is sent either as
 //! a reference to this table or as a *literal*, which spells it out. This module replaces only literals, and
@@ -10,6 +10,7 @@
 //! entries as the client's, and everything else can pass unchanged, including references to the table.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use hyper::http::uri::Authority;
 use std::{collections::VecDeque, ops::Range};
 
 /// The head of a frame: length, kind, flags, stream (RFC 9113, section 4.1).
@@ -345,9 +346,12 @@ fn replace(
         match &field.kind {
             FieldKind::Literal { name: AUTHORITY, value, huffman, is_kept } => {
                 // The library rejects invalid codes.
-                let bytes = decoded_bytes(&block[value.clone()], *huffman)?;
+                let text = decoded(&block[value.clone()], *huffman)?;
+                let bytes = text.len();
                 let (first, bits) = if *is_kept { (0x40, 6) } else { (0, 4) };
-                if bytes > 0 {
+                if Authority::try_from(text).is_ok() {
+                    // It becomes the header `Host` of a request that is no RPC.
+                } else if bytes > 0 {
                     replace(field, &|out| {
                         put_integer(out, first, bits, AUTHORITY);
                         put_integer(out, 0, 7, bytes);
@@ -419,41 +423,47 @@ const CODES: [(u32, u32); 21] = [
     (30, 4),
 ];
 
-/// The decoded length of a string.
-fn decoded_bytes(text: &[u8], huffman: bool) -> Option<usize> {
+/// The symbols with the shortest codes, in the order of these. They include all symbols of a host and a port.
+const SYMBOLS: &[u8] =
+    b"012aceiost %-./3456789=A_bdfghlmnpru:BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz&*,;XZ!\"()?'+|#>\0$@[]~";
+
+/// Decodes a string. Each byte that is not in [`SYMBOLS`] becomes 0.
+fn decoded(text: &[u8], huffman: bool) -> Option<Vec<u8>> {
     if !huffman {
-        return Some(text.len());
+        return Some(text.into());
     }
     let bit = |at: usize| u32::from(text[at / 8] >> (7 - at % 8) & 1);
     let end = text.len() * 8;
     let mut at = 0;
-    let mut count = 0;
+    let mut plain = Vec::new();
     'codes: while at < end {
         let start = at;
         let mut code = 0;
         let mut first = 0;
         let mut length = 0;
+        let mut shorter = 0;
         for (bits, codes) in CODES {
             first <<= bits - length;
             while length < bits {
                 if at == end {
                     // Padding: fewer than eight bits, all set.
                     let is_padding = end - start < 8 && (start..end).all(|at| bit(at) == 1);
-                    return is_padding.then_some(count);
+                    return is_padding.then_some(plain);
                 }
                 code = code << 1 | bit(at);
                 at += 1;
                 length += 1;
             }
             if code < first + codes {
-                count += 1;
+                plain.push(SYMBOLS.get((shorter + code - first) as usize).copied().unwrap_or(0));
                 continue 'codes;
             }
             first += codes;
+            shorter += codes;
         }
         return None;
     }
-    Some(count)
+    Some(plain)
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! Serves gRPC on the HTTP/2 connections of one worker.
 
-use super::{client_io::ClientIo, joined_frames::JoinedFrames};
+use super::{client_io::ClientIo, joined_frames::JoinedFrames, relay::Relay};
 use crate::telemetry::throttle::Throttle;
 use futures::FutureExt as _;
+use http_body_util::Either;
 use hyper::{body::Incoming, server::conn::http2::Builder, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate_config::Keepalive;
 use quorate_core::command::limit::Limit;
 use quorate_web::{Options, Routes, STREAM_BYTES, remote_addr};
-use std::{convert::Infallible, pin::pin, sync::Arc, time::Instant};
+use std::{io, pin::pin, sync::Arc, time::Instant};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::watch,
@@ -62,14 +63,22 @@ impl GrpcServer {
     }
 
     /// Returns when the connection is closed. Once the member stops, the connection accepts no new RPCs, and
-    /// closes after the last open one.
-    pub async fn serve<T: AsyncRead + AsyncWrite + Unpin + Send + 'static>(&self, io: ClientIo<T>) {
+    /// closes after the last open one. `relay` takes the requests that are no RPCs.
+    pub async fn serve<T: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+        &self,
+        io: ClientIo<T>,
+        relay: Option<Relay>,
+    ) {
         let routes = self.routes.clone();
         let connection = io.connection().clone();
         let mut stop = self.stop.clone();
         let limit = self.streams;
         let warnings = Arc::clone(&self.warnings);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
+            if let Some(relay) = relay.as_ref().filter(|_| !Relay::is_grpc(&request)) {
+                let relayed = relay.clone().send(request).map(|sent| Ok(sent?.map(Either::Right)));
+                return relayed.boxed().right_future();
+            }
             let serving = routes.clone().serve(request.map(Body::new), Some(connection.clone()));
             // The client holds further calls back itself, so the member can only report the last one.
             if connection.open_calls() >= limit as usize {
@@ -82,7 +91,7 @@ impl GrpcServer {
                     );
                 }
             }
-            serving.map(Ok::<_, Infallible>)
+            serving.map(|response| io::Result::Ok(response.map(Either::Left))).left_future()
         });
         let serving = self.http2.serve_connection(TokioIo::new(JoinedFrames::new(io)), service);
         // The connection runs in a task of its own, which waits in the same queue as the tasks of its RPCs.

@@ -1,6 +1,7 @@
 //! Holds connections back until the member is ready. Only the console is served earlier, so that operators can
 //! look at a member that has restarted without a quorum.
 
+use super::relay::GRPC;
 use bytes::{Bytes, BytesMut};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _},
@@ -22,7 +23,8 @@ impl Readiness {
     }
 
     /// Waits until a connection that began with `seen` may be served, and returns all its bytes so far.
-    /// Returns `None` if the client has left.
+    /// Returns `None` if the client has left, or if it tries gRPC over HTTP/1.1: a proxy that has offered both
+    /// protocols must connect again, to get HTTP/2.
     pub async fn admit(&self, seen: Bytes, io: &mut (impl AsyncRead + Unpin)) -> Option<Bytes> {
         let Some(mut ready) = self.0.clone() else { return Some(seen) };
         let mut seen = BytesMut::from(&seen[..]);
@@ -36,7 +38,9 @@ impl Readiness {
                 break;
             }
         }
-        Some(seen.freeze())
+        let is_grpc =
+            seen.starts_with(b"POST ") && seen.windows(GRPC.len()).any(|part| part == GRPC.as_bytes());
+        (!is_grpc).then(|| seen.freeze())
     }
 }
 
@@ -55,6 +59,7 @@ mod tests {
         assert_eq!([admit("POST /v3/kv/range"), admit("PRI * HTTP/2.0")], [None, None]);
         ready.send_replace(true);
         assert_eq!(admit("PRI"), Some(Some(Bytes::from("PRI"))));
+        assert_eq!(admit("POST /a HTTP/1.1\r\ncontent-type: application/grpc\r\n"), Some(None));
         ready.send_replace(false);
         drop(client);
         assert_eq!(admit("PRI"), Some(None));

@@ -342,7 +342,7 @@ async fn a_client_that_disconnects_ends_its_watch() {
     let worker = Worker::start(context, ListenerOptions::default()).await.unwrap();
     let watch = r#"{"create_request":{"key":"YQ=="}}"#;
     for request in [
-        "GET /v2/keys/a?wait=true HTTP/1.1\r\nHost: a\r\n\r\n".to_owned(),
+        "GET /v2/keys/a?wait=true HTTP/1.1\r\nHost: localhost\r\n\r\n".to_owned(),
         format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{watch}", watch.len()),
     ] {
         let (mut client, server) = tokio::io::duplex(1 << 16);

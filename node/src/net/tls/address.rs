@@ -1,24 +1,23 @@
 //! Checks that a peer connects from an address of the hosts in its certificate.
 
 use super::error::CertificateRejection;
-use super::trust::{describe, is_for};
+use super::names::{Hosts, describe};
 use crate::url::{Address, Url};
 use futures::{
     StreamExt as _,
     future::{Either, select},
     stream,
 };
+use quorate_config::{dns, tls::Allowed};
 use std::{
     collections::VecDeque,
     io,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
-use tokio::{net::lookup_host, task::spawn_blocking};
 use tokio_rustls::rustls::pki_types::CertificateDer;
-use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
 /// Concurrent lookups of the names in a certificate.
 const LOOKUPS_MAX: usize = 32;
@@ -33,10 +32,22 @@ pub struct KnownAddresses(Arc<Mutex<VecDeque<(CheckedAddress, Instant)>>>);
 
 type CheckedAddress = (CertificateDer<'static>, IpAddr);
 
+/// A certificate without hosts is valid from every address, and the certificates of applications look like that. So
+/// it passes as a member only if the flags allow its name.
+///
+/// # Errors
+/// Nothing shows that the certificate is meant for a member.
+pub fn require_host(certificate: &CertificateDer<'_>, allowed: &Allowed) -> Result<(), CertificateRejection> {
+    if *allowed == Allowed::All && Hosts::of(certificate).is_empty() {
+        return Err(CertificateRejection::NoHost { certificate: describe(certificate) });
+    }
+    Ok(())
+}
+
 impl KnownAddresses {
-    /// As in etcd, a certificate with host names is accepted only from the addresses of these hosts, and a
-    /// certificate without host names from every address. A name with a wildcard cannot be looked up, so the
-    /// hosts in `peer_urls`, the URLs of the peer, are looked up instead.
+    /// As in etcd, a certificate with hosts is accepted only from the addresses of these hosts; for others, see
+    /// [`require_host`]. A name with a wildcard cannot be looked up, so the hosts in `peer_urls`, the URLs of the
+    /// peer, are looked up instead.
     ///
     /// # Errors
     /// The certificate is for other hosts.
@@ -46,10 +57,10 @@ impl KnownAddresses {
         address: IpAddr,
         peer_urls: &[String],
     ) -> Result<(), CertificateRejection> {
-        let name_of_address =
-            async move { spawn_blocking(move || dns_lookup::lookup_addr(&address.to_canonical())).await? };
-        let addresses_of =
-            |name: String| async move { Ok(lookup_host((name, 0)).await?.map(|found| found.ip()).collect()) };
+        let name_of_address = Box::pin(dns::names(address.to_canonical()));
+        let addresses_of = |name: String| {
+            Box::pin(async move { Ok(dns::addresses(&name, 0).await?.iter().map(SocketAddr::ip).collect()) })
+        };
         self.check_with(certificate, address, peer_urls, name_of_address, addresses_of).await
     }
 
@@ -58,32 +69,21 @@ impl KnownAddresses {
         certificate: &CertificateDer<'_>,
         address: IpAddr,
         peer_urls: &[String],
-        name_of_address: impl Future<Output = io::Result<String>>,
+        name_of_address: impl Future<Output = io::Result<Vec<String>>>,
         addresses_of: impl Fn(String) -> F,
     ) -> Result<(), CertificateRejection> {
         // A listener on [::] receives IPv4 addresses as ::ffff:a.b.c.d.
         let address = address.to_canonical();
-        let mut names = Vec::new();
-        let mut has_addresses = false;
-        if let Ok((_, parsed)) = parse_x509_certificate(certificate)
-            && let Ok(Some(alternatives)) = parsed.subject_alternative_name()
-        {
-            for name in &alternatives.value.general_names {
-                match name {
-                    GeneralName::DNSName(name) => names.push((*name).to_owned()),
-                    GeneralName::IPAddress(_) => has_addresses = true,
-                    _ => {}
-                }
-            }
-        }
-        if (names.is_empty() && !has_addresses) || is_for(certificate, &address.to_string()) {
+        let hosts = Hosts::of(certificate);
+        if hosts.is_empty() || hosts.addresses.contains(&address) {
             return Ok(());
         }
         let checked = (certificate.clone().into_owned(), address);
         if self.lock().iter().any(|(known, since)| *known == checked && since.elapsed() < CACHE_TTL) {
             return Ok(());
         }
-        names.extend(peer_urls.iter().filter_map(|url| host(url)).filter(|host| is_for(certificate, host)));
+        let mut names = hosts.names.clone();
+        names.extend(peer_urls.iter().filter_map(|url| host(url)).filter(|host| hosts.contains(host)));
         if !matches_a_name(address, &names, name_of_address, addresses_of).await {
             return Err(CertificateRejection::Address { certificate: describe(certificate), address });
         }
@@ -110,15 +110,15 @@ fn host(url: &str) -> Option<String> {
 async fn matches_a_name<F: Future<Output = io::Result<Vec<IpAddr>>>>(
     address: IpAddr,
     names: &[String],
-    name_of_address: impl Future<Output = io::Result<String>>,
+    name_of_address: impl Future<Output = io::Result<Vec<String>>>,
     addresses_of: impl Fn(String) -> F,
 ) -> bool {
     let reverse = async {
-        let Ok(found) = name_of_address.await else { return false };
-        let found = found.trim_end_matches('.');
-        names
-            .iter()
-            .any(|name| name.strip_prefix('*').map_or(name == found, |domain| found.ends_with(domain)))
+        let found = name_of_address.await.unwrap_or_default();
+        let matches = |name: &String, found: &String| {
+            name.strip_prefix("*.").map_or(name == found, |domain| found.ends_with(&format!(".{domain}")))
+        };
+        names.iter().any(|name| found.iter().any(|found| matches(name, found)))
     };
     let lookups: Vec<F> =
         names.iter().filter(|name| !name.starts_with('*')).map(|name| addresses_of(name.clone())).collect();
@@ -177,8 +177,8 @@ mod tests {
             }
         };
         assert!(matches_a_name(HOME, &names, pending(), forward).await);
-        assert!(!matches_a_name(HOME, &names[1..2], ready(Ok("home".into())), forward).await);
-        assert!(matches_a_name(HOME, &["*.a.b".into()], ready(Ok("home.a.b.".into())), forward).await);
+        assert!(!matches_a_name(HOME, &names[1..2], ready(Ok(vec!["home".into()])), forward).await);
+        assert!(matches_a_name(HOME, &["*.a.b".into()], ready(Ok(vec!["home.a.b".into()])), forward).await);
     }
 
     #[tokio::test]
@@ -190,7 +190,7 @@ mod tests {
             let forward = |name: String| async move {
                 if answers { Ok(vec![HOME; usize::from(name == "x.a.b")]) } else { pending().await }
             };
-            known.check_with(&certificate, HOME, urls, ready(Ok("another.name".into())), forward).await
+            known.check_with(&certificate, HOME, urls, ready(Ok(vec!["another.name".into()])), forward).await
         };
         assert!(check(&urls[..1], true).await.is_err());
         check(&urls, true).await.unwrap();

@@ -1,7 +1,7 @@
 //! Errors of TLS.
 
 use std::{io, net::IpAddr, path::PathBuf};
-use tokio_rustls::rustls::{self, pki_types::pem, server::VerifierBuilderError};
+use tokio_rustls::rustls;
 
 /// Ends an error about an unsupported key.
 const NEW_KEY: &str = "Create a new key, and let your CA sign the request: openssl req -newkey ec -pkeyopt \
@@ -20,30 +20,15 @@ pub enum TlsError {
     /// This file was read, but its content is invalid.
     #[error("{0}")]
     Content(PathBuf, #[source] Cause),
-    /// This file should have certificates, but has none.
-    #[error("{0} contains no certificate in PEM format")]
-    NoCertificate(PathBuf),
-    /// The key in this file needs a passphrase, which no flag can give.
-    #[error("the private key in {0} is encrypted; decrypt it: openssl pkey -in {0} -out NEW_FILE")]
-    EncryptedKey(PathBuf),
-    /// This file should have a private key, but has none.
-    #[error("{0} contains no private key in PEM format")]
-    NoKey(PathBuf, #[source] pem::Error),
+    /// This file lacks a kind of section. The last text names its content, and the next step.
+    #[error("{0} contains no {1} in PEM format: {2}")]
+    Missing(PathBuf, &'static str, String),
     /// One text for each certificate whose type of key is not supported.
     #[error("{}", .0.join("; "))]
     UnsupportedKeys(Vec<String>),
-    /// A file that etcd has generated cannot be saved before it is replaced.
-    #[error("cannot copy {0}")]
-    Copy(PathBuf, #[source] io::Error),
     /// No self-signed certificate can be created in this directory.
     #[error("cannot generate a certificate in {0}")]
     Generate(PathBuf, #[source] Cause),
-    /// rustls rejects the authorities or revocation lists for incoming connections.
-    #[error("cannot verify client certificates")]
-    ClientVerifier(#[source] VerifierBuilderError),
-    /// rustls rejects the authorities or revocation lists for outgoing connections.
-    #[error("cannot verify the certificates of members")]
-    ServerVerifier(#[source] VerifierBuilderError),
     /// A listener needs TLS, but the flags name no certificate.
     #[error("no certificate is configured")]
     NotConfigured,
@@ -96,6 +81,15 @@ pub enum CertificateRejection {
         certificate: String,
         /// The source of the connection.
         address: IpAddr,
+    },
+    /// The certificate may be that of an application.
+    #[error(
+        "{certificate} names no host or address, so it may belong to an application. Add the member's address to \
+         it, or accept every such certificate with --peer-skip-client-san-verification"
+    )]
+    NoHost {
+        /// A description of the certificate, for the operator.
+        certificate: String,
     },
     /// The flags allow only certain names, and the other side has no certificate.
     #[error("no certificate was presented, {allowed}")]

@@ -2,22 +2,18 @@
 
 use super::error::{TlsError, in_file};
 use quorate_config::tls::KeyPair;
+use quorate_web::pem_file::PemFile;
 use std::{
     collections::BTreeMap,
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
 };
-use tokio_rustls::rustls::pki_types::{
-    CertificateDer, CertificateRevocationListDer, PrivateKeyDer, pem::PemObject,
-};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// Maximum size of a file. A bundle of all public authorities has 250 KB, and a list of a million revoked
 /// certificates about 40 MB.
 pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
-
-/// All formats of encrypted keys have this word in their first lines.
-const ENCRYPTED: &[u8] = b"ENCRYPTED";
 
 /// The content of files. It must not be logged, because it includes private keys.
 #[derive(PartialEq, Eq)]
@@ -36,44 +32,44 @@ impl Files {
         self.0.get(path).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns at least one certificate.
+    /// Returns at least one certificate. As in etcd, sections that are cut off do not count.
     pub(super) fn certificates(&self, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-        let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.bytes(path)).collect();
-        match certificates {
-            Ok(certificates) if certificates.is_empty() => Err(TlsError::NoCertificate(path.into())),
-            Ok(certificates) => Ok(certificates),
-            Err(error) => Err(in_file(path, error)),
+        let file = PemFile::new(self.bytes(path));
+        let found: Vec<_> =
+            file.labelled(&["CERTIFICATE", "X509 CERTIFICATE"]).map(|der| der.to_vec().into()).collect();
+        if found.is_empty() {
+            Err(TlsError::Missing(path.into(), "certificate", file.explain()))
+        } else {
+            Ok(found)
         }
     }
 
-    /// Accepts DER, as etcd does, and PEM.
-    pub(super) fn revoked(
-        &self,
-        path: &Path,
-    ) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
-        let lists: Result<Vec<_>, _> =
-            CertificateRevocationListDer::pem_slice_iter(self.bytes(path)).collect();
-        match lists {
-            Ok(lists) if lists.is_empty() => Ok(vec![self.bytes(path).to_vec().into()]),
-            Ok(lists) => Ok(lists),
-            Err(error) => Err(in_file(path, error)),
+    /// Accepts DER, as etcd does, and PEM. Skipping a list would admit its certificates again.
+    pub(super) fn revocation_lists(&self, path: &Path) -> Result<Vec<Vec<u8>>, TlsError> {
+        let file = PemFile::new(self.bytes(path));
+        let lists: Vec<Vec<u8>> = file.labelled(&["X509 CRL"]).map(Vec::from).collect();
+        if file.skipped > 0 {
+            return Err(in_file(path, file.explain()));
         }
+        Ok(if lists.is_empty() { vec![self.bytes(path).into()] } else { lists })
     }
 
     pub(super) fn key_pair(
         &self,
         pair: &KeyPair,
     ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
-        let path = pair.key_file.clone();
-        let bytes = self.bytes(&pair.key_file);
-        let key = PrivateKeyDer::from_pem_slice(bytes).map_err(|error| {
-            if bytes.windows(ENCRYPTED.len()).any(|part| part == ENCRYPTED) {
-                TlsError::EncryptedKey(path)
-            } else {
-                TlsError::NoKey(path, error)
-            }
+        let path = &pair.key_file;
+        let file = PemFile::new(self.bytes(path));
+        let key = file
+            .private_key()
+            .ok_or_else(|| TlsError::Missing(path.clone(), "private key", file.explain()))?;
+        let key = PrivateKeyDer::try_from(key).map_err(|_| {
+            in_file(
+                path,
+                "the private key is not in PKCS #1, PKCS #8 or SEC 1; a key of OpenSSH cannot be used",
+            )
         })?;
-        Ok((self.certificates(&pair.cert_file)?, key))
+        Ok((self.certificates(&pair.cert_file)?, key.clone_key()))
     }
 }
 

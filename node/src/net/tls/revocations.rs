@@ -19,13 +19,14 @@ const READ_INTERVAL: Duration = Duration::from_secs(2);
 /// The reason for which such a connection is closed.
 pub const REVOKED: &str = "the certificate has been revoked";
 
-/// A certificate in a revocation list: the issuer's name and the serial number, both as encoded.
-pub(super) type Identity = (Vec<u8>, Vec<u8>);
+/// The serial number of a certificate, as encoded. As in etcd, a list revokes it for every authority: tools encode
+/// the issuer's name in a list differently than in its certificates.
+pub(super) type Serial = Vec<u8>;
 
 /// A file of revocation lists (`--client-crl-file`, `--peer-crl-file`), which is read again until the last
 /// clone is dropped.
 #[derive(Clone, Debug, Default)]
-pub struct Revocations(Option<watch::Receiver<Arc<BTreeSet<Identity>>>>);
+pub struct Revocations(Option<watch::Receiver<Arc<BTreeSet<Serial>>>>);
 
 impl Revocations {
     /// `None`: no certificate is ever revoked.
@@ -39,14 +40,14 @@ impl Revocations {
     pub(super) fn follow_at(interval: Duration, file: Option<&PathBuf>) -> Result<Self, TlsError> {
         let Some(file) = file.cloned() else { return Ok(Self(None)) };
         let mut previous = Files::read([&file].into_iter())?;
-        let (sender, receiver) = watch::channel(Arc::new(identities(&previous, &file)?));
+        let (sender, receiver) = watch::channel(Arc::new(serials(&previous, &file)?));
         let read = move || {
             while !sender.is_closed() {
                 thread::sleep(interval);
                 // The next handshake logs why the file cannot be used.
                 let Ok(files) = Files::read([&file].into_iter()) else { continue };
                 if files != previous {
-                    if let Ok(revoked) = identities(&files, &file) {
+                    if let Ok(revoked) = serials(&files, &file) {
                         sender.send_replace(Arc::new(revoked));
                     }
                     previous = files;
@@ -63,8 +64,8 @@ impl Revocations {
         presented: Option<&[CertificateDer<'_>]>,
     ) -> impl Future<Output = ()> + Send + use<> {
         let revocations = self.0.clone();
-        let presented: Vec<Identity> = match &revocations {
-            Some(_) => presented.into_iter().flatten().filter_map(identity).collect(),
+        let presented: Vec<Serial> = match &revocations {
+            Some(_) => presented.into_iter().flatten().filter_map(serial).collect(),
             None => Vec::new(),
         };
         async move {
@@ -81,18 +82,17 @@ impl Revocations {
     }
 }
 
-fn identity(certificate: &CertificateDer<'_>) -> Option<Identity> {
-    let (_, certificate) = parse_x509_certificate(certificate).ok()?;
-    Some((certificate.issuer().as_raw().to_vec(), certificate.raw_serial().to_vec()))
+fn serial(certificate: &CertificateDer<'_>) -> Option<Serial> {
+    Some(parse_x509_certificate(certificate).ok()?.1.raw_serial().to_vec())
 }
 
-pub(super) fn identities(files: &Files, file: &Path) -> Result<BTreeSet<Identity>, TlsError> {
+pub(super) fn serials(files: &Files, file: &Path) -> Result<BTreeSet<Serial>, TlsError> {
     let mut revoked = BTreeSet::new();
-    for list in files.revoked(file)? {
-        let (_, list) = parse_x509_crl(&list).map_err(|error| in_file(file, error))?;
-        let issuer = list.issuer().as_raw();
-        revoked
-            .extend(list.iter_revoked_certificates().map(|one| (issuer.to_vec(), one.raw_serial().to_vec())));
+    for list in files.revocation_lists(file)? {
+        let unreadable =
+            |error| in_file(file, format!("this is no revocation list in DER or PEM format: {error}"));
+        let (_, list) = parse_x509_crl(&list).map_err(unreadable)?;
+        revoked.extend(list.iter_revoked_certificates().map(|one| one.raw_serial().to_vec()));
     }
     Ok(revoked)
 }
@@ -155,14 +155,15 @@ mod tests {
         until_revoked(&one, 1).await;
         let seventh = until_revoked(&one, 7);
         let mut eighth = Box::pin(until_revoked(&one, 8));
-        let mut of_other = Box::pin(until_revoked(&other, 7));
+        let mut of_other = Box::pin(until_revoked(&other, 9));
         // An invalid file changes nothing.
         fs::write(&file, "nonsense").unwrap();
         fs::write(&file, list(&one, &[1, 7])).unwrap();
         seventh.await;
         assert!((&mut eighth).now_or_never().is_none() && (&mut of_other).now_or_never().is_none());
         assert!(revocations.until_revoked(None).now_or_never().is_none());
-        fs::write(&file, list(&other, &[7])).unwrap();
+        fs::write(&file, list(&other, &[8, 9])).unwrap();
         of_other.await;
+        eighth.await;
     }
 }

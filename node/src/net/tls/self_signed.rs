@@ -1,7 +1,6 @@
 //! Certificates that a member generates itself, for encryption without authentication.
 
 use super::{
-    authorities::unsupported_key,
     error::{Cause, TlsError},
     files,
 };
@@ -9,13 +8,13 @@ use crate::url::{Address, Url};
 use quorate_config::tls::{KeyPair, TlsSettings};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose};
 use std::{
-    fs::{self, DirBuilder, File},
+    fs::{DirBuilder, File},
     io::Write,
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::Path,
     time::SystemTime,
 };
-use x509_parser::{pem::parse_x509_pem, time::ASN1Time};
+use x509_parser::{parse_x509_certificate, time::ASN1Time};
 
 const DAYS_OF_YEAR: i64 = 365;
 
@@ -31,15 +30,8 @@ pub fn with_own(
     years: u32,
 ) -> Result<TlsSettings, TlsError> {
     let pair = KeyPair { cert_file: folder.join("cert.pem"), key_file: folder.join("key.pem") };
-    // etcd generates its keys on the curve P-521, in the same place.
-    let is_of_etcd = files::chain(&pair.cert_file).is_ok_and(|chain| unsupported_key(&chain[0]).is_some());
-    if is_of_etcd {
-        for file in [&pair.key_file, &pair.cert_file] {
-            fs::copy(file, file.with_extension("pem.etcd"))
-                .map_err(|error| TlsError::Copy(file.clone(), error))?;
-        }
-    }
-    if is_of_etcd || !(is_good(&pair.cert_file) && pair.key_file.is_file()) {
+    // etcd generates its certificate in the same place, so clients can keep trusting it.
+    if !(is_good(&pair.cert_file) && pair.key_file.is_file()) {
         make(folder, &pair, urls, years).map_err(|error| TlsError::Generate(folder.into(), error))?;
         tracing::info!(
             target: "quorate", path = %pair.cert_file.display(), years,
@@ -50,9 +42,8 @@ pub fn with_own(
 }
 
 fn is_good(path: &Path) -> bool {
-    let Ok(pem) = fs::read(path) else { return false };
-    parse_x509_pem(&pem).is_ok_and(|(_, pem)| {
-        pem.parse_x509().is_ok_and(|certificate| certificate.validity().not_after > ASN1Time::now())
+    files::chain(&path.to_owned()).is_ok_and(|chain| {
+        parse_x509_certificate(&chain[0]).is_ok_and(|(_, found)| found.validity().not_after > ASN1Time::now())
     })
 }
 

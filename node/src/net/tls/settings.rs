@@ -1,27 +1,28 @@
 //! The configurations of rustls that follow from the TLS settings of a member.
 
 use super::{
-    authorities::{Authorities, unsupported_key},
+    authorities::Authorities,
     error::{TlsError, in_file},
     files::{Files, chain},
+    names::describe_parsed,
     revocations,
-    trust::{ClientVerifier, ServerVerifier, check_allowed, describe},
+    rules::{Purpose, objection_to_authority},
+    supported::unsupported_key,
+    trust::{Verifier, check_allowed},
 };
 use quorate_config::tls::{KeyPair, Protocol, TlsSettings, TlsVersion};
+use quorate_web::pem_file::PemFile;
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 use tokio_rustls::rustls::{
     ClientConfig, ServerConfig, SupportedProtocolVersion,
-    client::{Resumption, WebPkiServerVerifier, danger::ServerCertVerifier},
-    crypto::{CryptoProvider, ring},
-    pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime},
-    server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
+    client::Resumption,
+    crypto::{CryptoProvider, aws_lc_rs},
+    pki_types::{CertificateDer, UnixTime},
+    server::NoServerSessionStorage,
     sign::{CertifiedKey, SingleCertAndKey},
     version,
 };
 use x509_parser::parse_x509_certificate;
-
-/// In order of preference. A client that offers both gets HTTP/1.1, because HTTP/2 serves gRPC only.
-const PROTOCOLS: [&[u8]; 2] = [b"http/1.1", b"h2"];
 
 fn provider(protocol: &Protocol) -> Arc<CryptoProvider> {
     let mut provider = cryptography();
@@ -39,9 +40,8 @@ fn versions(protocol: &Protocol) -> Vec<&'static SupportedProtocolVersion> {
 }
 
 /// The algorithms of all TLS connections.
-#[expect(deprecated, reason = "it lacks post-quantum key exchange, which is known")]
 pub fn cryptography() -> CryptoProvider {
-    ring::default_provider()
+    aws_lc_rs::default_provider()
 }
 
 fn authorities(
@@ -49,34 +49,20 @@ fn authorities(
     files: &Files,
     provider: &CryptoProvider,
 ) -> Result<Authorities, TlsError> {
-    let revoked = settings
-        .crl_file
-        .as_ref()
-        .map_or(Ok(BTreeSet::new()), |file| revocations::identities(files, file))?;
-    let Some(file) = &settings.trusted_ca_file else { return Ok(Authorities::of_system(revoked, provider)) };
-    Authorities::named(files.certificates(file)?, revoked, provider).map_err(|error| in_file(file, error))
-}
-
-fn revoked(
-    settings: &TlsSettings,
-    files: &Files,
-) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
-    settings.crl_file.as_ref().map_or(Ok(Vec::new()), |file| files.revoked(file))
-}
-
-fn client_verifier(
-    settings: &TlsSettings,
-    files: &Files,
-    provider: &Arc<CryptoProvider>,
-) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    if !settings.client_cert_auth {
-        return Ok(WebPkiClientVerifier::no_client_auth());
+    let revoked =
+        settings.crl_file.as_ref().map_or(Ok(BTreeSet::new()), |file| revocations::serials(files, file))?;
+    let Some(file) = &settings.trusted_ca_file else {
+        return Ok(Authorities::new(rustls_native_certs::load_native_certs().certs, revoked, provider));
+    };
+    let certificates = files.certificates(file)?;
+    let skipped = PemFile::new(files.bytes(file)).skipped;
+    if skipped > 0 {
+        tracing::warn!(
+            target: "quorate", path = %file.display(), skipped,
+            "skipped trusted certificates that are cut off, damaged, indented or commented out"
+        );
     }
-    let authorities = authorities(settings, files, provider)?;
-    let strict =
-        WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities.roots), Arc::clone(provider));
-    let strict = strict.with_crls(revoked(settings, files)?).allow_unknown_revocation_status().build();
-    Ok(Arc::new(ClientVerifier { strict: strict.map_err(TlsError::ClientVerifier)?, authorities }))
+    Authorities::named(certificates, revoked, provider).map_err(|error| in_file(file, error))
 }
 
 /// Reads the files as a start would, if there is a certificate.
@@ -96,59 +82,61 @@ pub fn check_client(settings: &TlsSettings, chain: &[CertificateDer<'_>]) -> Res
     let Some((own, intermediates)) = chain.split_first().filter(|_| settings.client_cert_auth) else {
         return Ok(());
     };
-    client_verifier(settings, &Files::read(settings.files())?, &provider(&settings.protocol))?
-        .verify_client_cert(own, intermediates, UnixTime::now())
+    authorities(settings, &Files::read(settings.files())?, &cryptography())?
+        .verify(own, intermediates, Purpose::Client, UnixTime::now())
         .map_err(|error| super::explain(std::io::Error::other(error), None))?;
     Ok(check_allowed(&settings.allowed, Some(chain))?)
 }
 
-/// A member starts if one trusted authority has a supported key. This requires it of all.
-///
-/// # Errors
-/// The first authority with an unsupported key.
-pub fn check_authorities(settings: &TlsSettings) -> Result<(), TlsError> {
-    let authorities = settings.trusted_ca_file.as_ref().map(chain).transpose()?.unwrap_or_default();
-    let objection = |authority| Some(format!("{}: {}", describe(authority), unsupported_key(authority)?));
-    authorities.iter().find_map(objection).map_or(Ok(()), |key| Err(TlsError::UnsupportedKeys(vec![key])))
+/// A trusted certificate that vouches for no client, with the reason.
+#[derive(Debug)]
+pub struct IdleAuthority {
+    /// A sentence for the operator.
+    pub why: String,
+    /// Whether etcd may accept its clients.
+    pub is_unsupported: bool,
+}
+
+/// A member starts in spite of these. [`check_files`] reports a file that cannot be read.
+#[must_use]
+pub fn idle_authorities(settings: &TlsSettings) -> Vec<IdleAuthority> {
+    let trusted = settings.trusted_ca_file.as_ref().and_then(|file| chain(file).ok()).unwrap_or_default();
+    let idle = trusted.iter().filter_map(|bytes| {
+        let (_, authority) = parse_x509_certificate(bytes).ok()?;
+        let why = objection_to_authority(&authority, 0, Purpose::Client, UnixTime::now())?;
+        let is_unsupported = unsupported_key(&authority).is_some_and(|key| key == why);
+        Some(IdleAuthority { why: format!("{} {why}", describe_parsed(&authority)), is_unsupported })
+    });
+    idle.collect()
 }
 
 pub(super) fn server_config(settings: &TlsSettings, files: &Files) -> Result<ServerConfig, TlsError> {
     let own = settings.own.as_ref().ok_or(TlsError::NotConfigured)?;
     let provider = provider(&settings.protocol);
     settings.own_as_client.as_ref().map(|pair| certified(pair, files, &provider)).transpose()?;
-    let verifier = client_verifier(settings, files, &provider)?;
+    let authorities =
+        settings.client_cert_auth.then(|| authorities(settings, files, &provider)).transpose()?;
     let certified = certified(own, files, &provider)?;
-    let builder = ServerConfig::builder_with_provider(provider)
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions(&settings.protocol))?;
-    let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(certified);
-    config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
+    let builder = match authorities {
+        Some(_) => builder.with_client_cert_verifier(Arc::new(Verifier::new(authorities, &provider))),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(certified);
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
-}
-
-fn member_verifier(
-    settings: &TlsSettings,
-    files: &Files,
-    provider: &Arc<CryptoProvider>,
-) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
-    if settings.accepts_any_server {
-        return Ok(Arc::new(ServerVerifier { strict: None, authorities: Authorities::none(provider) }));
-    }
-    let authorities = authorities(settings, files, provider)?;
-    let strict =
-        WebPkiServerVerifier::builder_with_provider(Arc::clone(&authorities.roots), Arc::clone(provider));
-    let strict = strict.with_crls(revoked(settings, files)?).allow_unknown_revocation_status().build();
-    let strict = strict.map_err(TlsError::ServerVerifier)?;
-    Ok(Arc::new(ServerVerifier { strict: Some(strict), authorities }))
 }
 
 pub(super) fn client_config(settings: &TlsSettings, files: &Files) -> Result<ClientConfig, TlsError> {
     let provider = provider(&settings.protocol);
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions(&settings.protocol))?;
+    let authorities =
+        (!settings.accepts_any_server).then(|| authorities(settings, files, &provider)).transpose()?;
     let builder =
-        builder.dangerous().with_custom_certificate_verifier(member_verifier(settings, files, &provider)?);
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::new(authorities, &provider)));
     let mut config = match settings.own_as_client.as_ref().or(settings.own.as_ref()) {
         Some(own) => builder.with_client_cert_resolver(certified(own, files, &provider)?),
         None => builder.with_no_client_auth(),
@@ -165,28 +153,29 @@ fn certified(
 ) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let KeyPair { cert_file, key_file } = pair;
     let (chain, key) = files.key_pair(pair)?;
-    let key = provider.key_provider.load_private_key(key).map_err(|error| {
-        let why = unsupported_key(&chain[0])
-            .unwrap_or_else(|| format!("{error} (an RSA key has 4096 bits at most)"));
-        TlsError::UnusableKey { key_file: key_file.clone(), cert_file: cert_file.clone(), why }
-    })?;
     let (_, parsed) = parse_x509_certificate(&chain[0])
         .map_err(|error| TlsError::InvalidCertificate(cert_file.clone(), error.into()))?;
+    let unusable =
+        |why| TlsError::UnusableKey { key_file: key_file.clone(), cert_file: cert_file.clone(), why };
+    if let Some(why) = unsupported_key(&parsed) {
+        return Err(unusable(format!("the certificate {why}")));
+    }
+    let key = provider.key_provider.load_private_key(key).map_err(|_| {
+        unusable(
+            "the private key is damaged, belongs to another certificate, or has more than two primes".into(),
+        )
+    })?;
     if key.public_key().is_some_and(|public| *public != *parsed.public_key().raw) {
         return Err(TlsError::KeyMismatch { cert_file: cert_file.clone(), key_file: key_file.clone() });
     }
     Ok(Arc::new(CertifiedKey::new(chain, key).into()))
 }
 
-/// Verifies the certificates of members for a client. It trusts the authorities in a file or, without a file,
-/// those of the system.
+/// For a client without a certificate. It trusts the authorities in a file or, without a file, those of the system.
 ///
 /// # Errors
 /// A file that cannot be used.
-pub fn server_verifier(
-    trusted_ca_file: Option<PathBuf>,
-    accepts_any_server: bool,
-) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
-    let settings = TlsSettings { trusted_ca_file, accepts_any_server, ..TlsSettings::default() };
-    member_verifier(&settings, &Files::read(settings.files())?, &provider(&settings.protocol))
+pub fn client_trusting(trusted_ca_file: Option<PathBuf>) -> Result<ClientConfig, TlsError> {
+    let settings = TlsSettings { trusted_ca_file, ..TlsSettings::default() };
+    client_config(&settings, &Files::read(settings.files())?)
 }

@@ -132,7 +132,7 @@ async fn a_rejected_certificate_is_described_briefly() {
             && why.contains("CN=stranger x"),
         "{why}"
     );
-    assert!(why.len() < 4 * trust::DESCRIBED_CHARS_MAX, "{why}");
+    assert!(why.len() < 4 * names::DESCRIBED_CHARS_MAX, "{why}");
 }
 
 #[test]

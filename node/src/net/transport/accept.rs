@@ -18,7 +18,7 @@ use crate::{
     net::{Stream, slots::Slots, tls::CertificateRejection},
 };
 use quorate_core::{
-    cluster::auto_join::JoinReply,
+    cluster::{admission::Dismissal, auto_join::JoinReply},
     command::Member,
     storage::codec::{self, FrameError},
 };
@@ -132,8 +132,13 @@ async fn accept_hello(
 async fn admit(transport: &Transport, hello: &Hello) -> Result<(), PeerRejection> {
     let settings = &transport.0.settings;
     let admitted = transport.admit(&hello.from, &hello.peer_urls);
-    if admitted.as_ref().is_err_and(|error| hello.supersedes(settings.member, &(settings.roster)(), error)) {
-        (settings.deliver)(PeerEvent::Superseded).await;
+    if let Err(error) = &admitted {
+        let roster = (settings.roster)();
+        if roster.yields_to(settings.member, &hello.from, &hello.peer_urls) {
+            (settings.deliver)(PeerEvent::Dismissed(Dismissal::FoundedBeside(hello.from.member))).await;
+        } else if hello.supersedes(settings.member, &roster, error) {
+            (settings.deliver)(PeerEvent::Superseded).await;
+        }
     }
     hello.check(settings.cluster, settings.member, admitted)
 }
@@ -204,6 +209,7 @@ async fn answer(
                     )
                 }
                 (_, JoinRequest::Apply(application)) => (settings.sponsor)(application, address).await,
+                (_, JoinRequest::Describe { token, .. }) => JoinReply::Running((settings.describe)(token)),
                 (_, JoinRequest::Identify(_)) => {
                     JoinReply::Wait(format!("member {} still runs there", settings.member))
                 }
@@ -273,7 +279,9 @@ impl Opening {
         match self {
             Self::Hello(Hello { peer_urls, .. })
             | Self::Question(Question { peer_urls, .. })
-            | Self::Join(JoinRequest::Identify(peer_urls)) => peer_urls,
+            | Self::Join(JoinRequest::Identify(peer_urls) | JoinRequest::Describe { peer_urls, .. }) => {
+                peer_urls
+            }
             Self::Join(JoinRequest::Apply(application)) => &application.peer_urls,
             Self::MembersRequest | Self::VersionPage | Self::MembersPage => &[],
         }

@@ -205,7 +205,7 @@ pub(crate) async fn request_members(urls: &[Url], tls: &PeerTls) -> Result<Clust
     exchange(urls, tls, MEMBERS_REQUEST.to_vec(), 2 * ANSWER_TIMEOUT).await
 }
 
-/// Sends a request of `--auto-join` to the process at one of these URLs.
+/// Sends a request of a starting process, or of its sponsor, to the process at one of these URLs.
 pub(crate) async fn request_join(
     urls: &[String],
     tls: &PeerTls,
@@ -215,7 +215,7 @@ pub(crate) async fn request_join(
     let mut bytes = JOIN.to_vec();
     codec::encode(PROTOCOL, request, &mut bytes);
     // A sponsor must give up before its applicant does, so that the applicant learns the reason.
-    let limit = if matches!(request, JoinRequest::Apply(_)) { 2 * ANSWER_TIMEOUT } else { HELLO_TIMEOUT };
+    let limit = if matches!(request, JoinRequest::Identify(_)) { HELLO_TIMEOUT } else { 2 * ANSWER_TIMEOUT };
     exchange(&urls, tls, bytes, limit).await
 }
 

@@ -158,6 +158,7 @@ impl<'a> Link<'a> {
                         && self.route().is_some_and(|route| route.is_carrier(&self.heard)) =>
                 {
                     settings.traffic.pings_to(member).answered(self.opened.elapsed().saturating_sub(sent));
+                    settings.observations.heard_from(member);
                 }
                 Frame::Time(time) if self.transport.is_member(member) => settings.clocks.note(member, time),
                 Frame::Pong(_) | Frame::Time(_) => {}

@@ -1,4 +1,4 @@
-//! The peer port of a process that is not a member yet (`--auto-join`).
+//! The peer port of a process that is not a member yet.
 
 use super::{
     accept::{ACCEPT_PAUSE, Opening, read_opening},
@@ -66,7 +66,8 @@ async fn answer(
             // A peer that has connected with TLS cannot redirect this process to a URL without TLS.
             hello.peer_urls.retain(|url| !is_secure || url.starts_with("https:"));
             applicant.borrow_mut().on_hello(hello.peer_urls);
-            let reason = "the process at this URL has no usable data, and waits to join (--auto-join)";
+            let reason =
+                "the process at this URL is starting, or has no usable data and waits to join (--auto-join)";
             encoded(PROTOCOL, &HelloReply::Rejected(reason.into()))
         }
         _ => return None,

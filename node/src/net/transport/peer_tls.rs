@@ -7,7 +7,9 @@ use super::{
 use crate::{
     net::{
         Stream,
-        tls::{Acceptor, CertificateRejection, Connector, KnownAddresses, Revocations, TlsError},
+        tls::{
+            Acceptor, CertificateRejection, Connector, KnownAddresses, Revocations, TlsError, require_host,
+        },
     },
     url::{Address, Url},
 };
@@ -166,6 +168,7 @@ impl PeerTls {
         acceptor.check_allowed(presented)?;
         match (presented.and_then(<[_]>::first), addresses) {
             (Some(certificate), Some(addresses)) => {
+                require_host(certificate, acceptor.allowed())?;
                 addresses.check(certificate, address.ip(), peer_urls).await
             }
             _ => Ok(()),

@@ -38,7 +38,7 @@ struct Shown {
 
 impl Drop for Shown {
     fn drop(&mut self) {
-        self.observations.add(Event::PeerLost { member: self.member });
+        self.observations.peer_lost(self.member);
     }
 }
 

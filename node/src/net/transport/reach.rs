@@ -2,10 +2,11 @@
 
 use crate::url::{Address, NO_UNIX_PEERS, Url};
 use futures::{StreamExt, stream::FuturesUnordered};
+use quorate_config::dns;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    net::{IpAddr, SocketAddr, ToSocketAddrs as _},
+    net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -102,11 +103,12 @@ fn look_up(url: &Url, local: Option<IpAddr>) -> io::Result<Vec<SocketAddr>> {
     let Address::Tcp { host, port } = url.address() else {
         return Err(io::Error::other(format!("{url}: {NO_UNIX_PEERS}")));
     };
-    let found = (host.as_str(), port)
-        .to_socket_addrs()
-        .map_err(|error| io::Error::other(format!("{host}: {error}")))?;
-    let addresses: Vec<SocketAddr> =
-        found.filter(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4())).collect();
+    let found =
+        dns::wait_for_addresses(&host, port).map_err(|error| io::Error::other(format!("{host}: {error}")))?;
+    let addresses: Vec<SocketAddr> = found
+        .into_iter()
+        .filter(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4()))
+        .collect();
     match local {
         Some(local) if addresses.is_empty() => {
             Err(io::Error::other(format!("{host} has no address that can be reached from {local}")))

@@ -77,6 +77,7 @@ async fn peer_with_roster(member: u64, fresh: bool, silence: Duration, roster: R
         }),
         answer: Arc::new(|question| Box::pin(async move { [b"about ", &question[..]].concat() })),
         sponsor: Arc::new(|_, _| Box::pin(async { JoinReply::Spent })),
+        describe: Arc::new(|_| unreachable!("no process starts")),
         token: None,
         has_leader: Arc::new(|| false),
         version_page: "{}".into(),

@@ -7,17 +7,17 @@
 //! the cluster.
 
 use crate::client::{
-    Client, Settings, is_temporary,
+    Client, Settings,
     requests::{below, only, put, when},
-    watch::changed,
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use quorate_client::Keys;
 use quorate_config::discovery::Registry;
 use quorate_core::types::MemberId;
 use quorate_web::proto::mvccpb::KeyValue;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::sleep;
-use tonic::{Code, Status};
+use tonic::Status;
 
 const PREFIX: &str = "/_etcd/registry";
 /// Pause after the registry has failed to report a new member.
@@ -52,10 +52,9 @@ pub async fn join(registry: &Registry, member: MemberId, own: &str) -> Result<St
                 "waiting for the other members to register"
             );
         }
-        match changed(&client, &below(&members), revision + 1).await {
-            // The list is read again, because changes may have been missed.
-            Err(status) if status.code() == Code::Aborted || is_temporary(&status) => sleep(PAUSE).await,
-            changed => changed.map_err(rejected)?,
+        match client.library().watch(Keys::prefix(&members), revision).next().await {
+            Err(error) if error.is_temporary() => sleep(PAUSE).await,
+            update => drop(update.map_err(|error| anyhow!("the registry rejected a request: {error}"))?),
         }
     }
 }

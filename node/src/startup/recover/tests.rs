@@ -8,11 +8,11 @@ use crate::{
 };
 use quorate_core::{
     command::{Command, MemberAttributes, encode_command},
-    consensus::Payload,
+    consensus::{Entry, Payload},
     machine::{MachineEffect, MachineInput},
     member::{StoreDone, StoreWork},
     storage::{Table, revision_key},
-    types::{MemberId, RequestId, Revision, RevisionId, Term, WriteNumber},
+    types::{RequestId, Revision, RevisionId, Term, WriteNumber},
     wal::Record,
 };
 use std::{

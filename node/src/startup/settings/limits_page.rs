@@ -19,7 +19,7 @@ const CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
     crate::net::listen::ping_limit => IDLE_INTERVAL STRIKES_MAX;
     crate::net::tls => HANDSHAKES_MAX HANDSHAKE_TIMEOUT;
     crate::net::tls::files => FILE_BYTES_MAX;
-    crate::net::tls::trust => DESCRIBED_CHARS_MAX;
+    crate::net::tls::names => DESCRIBED_CHARS_MAX;
     crate::net::transport::limits => ANSWER_TIMEOUT CONNECT_TIMEOUT_MAX HELLO_BYTES HELLO_TIMEOUT PEER_HEAD_BYTES SILENCES_MAX;
     crate::telemetry::log_queue => LOG_QUEUE_BYTES;
     crate::net::transport::frame => RECEIVE_BYTES;
@@ -30,9 +30,10 @@ const CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
     crate::telemetry::spans => QUEUED_MAX;
     crate::telemetry::throttle => REJECTIONS_BURST REJECTIONS_INTERVAL;
     quorate_config => MAX_REQUEST_BYTES_CEILING;
-    quorate_config::bucket_limits => BODY_BYTES_MAX MARGIN_BYTES PIECES_AT_ONCE PIECE_BYTES REQUEST_LIMIT RETRIES
+    quorate_config::bucket_limits => BODY_BYTES_MAX MARGIN_BYTES PIECES_AT_ONCE PIECE_BYTES REQUESTS_AT_ONCE REQUEST_LIMIT RETRIES
         MERGE_DELAY UNSENT_BYTES_MAX;
     quorate_config::memory => BUDGET_LEAST_BYTES DEFAULT_MOST_BYTES;
+    quorate_config::text_file => TEXT_BYTES_MAX;
     quorate_wire::frame => FRAME_BYTES LARGE_FRAME_BYTES;
     quorate_wire::queue => QUEUE_BYTES QUEUE_MESSAGES;
 };

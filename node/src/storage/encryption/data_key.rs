@@ -8,11 +8,11 @@
 //! its own key from the data key and a random salt (HKDF-SHA256), and counts its nonces from 0.
 
 use crate::random;
-use quorate_core::wal::Cipher;
-use ring::{
+use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey},
     hkdf::{HKDF_SHA256, Prk},
 };
+use quorate_core::wal::Cipher;
 use std::{
     collections::HashMap,
     fmt,

@@ -6,9 +6,9 @@ use super::{
 };
 use crate::storage::error::{Result, StorageError, failed};
 use crate::{random, storage::durable};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::hmac;
 use quorate_core::storage::codec;
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use ring::hmac;
 use serde::{Deserialize, Serialize};
 use std::{
     fs::File,

@@ -5,7 +5,8 @@
 use super::data_key::KEY_BYTES;
 use crate::storage::error::{MasterFileError, Result, StorageError};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use std::{fmt, fs::File, io::Read, path::Path};
+use quorate_config::text_file;
+use std::{fmt, io::ErrorKind, path::Path};
 
 /// Maximum size of the file.
 pub(crate) const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -27,11 +28,10 @@ impl fmt::Debug for MasterKey {
 /// Reads at least one key. Errors never contain a key.
 pub(crate) fn read(path: &Path) -> Result<Vec<MasterKey>> {
     let failed = |error| StorageError::MasterFile(path.into(), error);
-    let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    if read.map_err(|error| failed(MasterFileError::Io(error)))? as u64 > FILE_BYTES_MAX {
-        return Err(failed(MasterFileError::TooLong(FILE_BYTES_MAX)));
-    }
+    let text = text_file::read(path, FILE_BYTES_MAX).map_err(|error| match error.kind() {
+        ErrorKind::FileTooLarge => failed(MasterFileError::TooLong(FILE_BYTES_MAX)),
+        _ => failed(MasterFileError::Io(error)),
+    })?;
     let mut keys: Vec<MasterKey> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         let mut words = line.split_whitespace();

@@ -37,6 +37,8 @@ const ROOMY_BYTES: u64 = 1 << 30;
 const READERS_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The least pause after each step, because another thread deletes the files.
 const PAUSE: Duration = Duration::from_millis(10);
+/// Files of the index log that one step deletes.
+const INDEX_FILES_PER_STEP: usize = 4;
 
 /// Cleans once. The newest file stays, because from it fjall knows which batches of its journal are in files.
 ///
@@ -64,15 +66,18 @@ pub(super) fn clean_files(
     let first_number = Files::list(keyspaces).next_number();
     let mut is_complete = true;
     let Files { parts, replaced, mut index_log } = files;
-    let delete = |file: PartFile| Inside(file.keyspace(keyspaces)).delete(&file.file);
-    replaced.into_iter().try_for_each(delete)?;
+    delete(keyspaces, &replaced)?;
+    drop(replaced);
 
     let needed = cleaning.index_log_from.to_be_bytes();
     let overhead_bytes = ROW_OVERHEAD_BYTES + keyspaces.sealing_bytes() as u64;
     let rewrites = cleaning.plan(&parts.iter().map(|file| file.part).collect::<Vec<Part>>(), overhead_bytes);
     index_log.pop();
-    for file in index_log.into_iter().take_while(|file| file.first_and_last_key()[1][..] < needed[..]) {
-        Inside(&keyspaces.index_log).delete(&file)?;
+    index_log.retain(|file| file.first_and_last_key()[1][..] < needed[..]);
+    while !index_log.is_empty() {
+        let step: Vec<_> = index_log.drain(..index_log.len().min(INDEX_FILES_PER_STEP)).collect();
+        Inside(&keyspaces.index_log).delete(&step)?;
+        drop(step);
         if stop.wait(PAUSE) {
             return Ok(false);
         }
@@ -110,7 +115,8 @@ pub(super) fn clean_files(
         }
         freed_bytes +=
             files.iter().map(|file| file.part.bytes).sum::<u64>().saturating_sub(rewrite.kept_bytes);
-        files.into_iter().try_for_each(delete)?;
+        delete(keyspaces, &files)?;
+        drop(files);
         let step = Step {
             may_yield: urgency == Urgency::Calm && last_write() != write_before,
             stored_bytes: stored_bytes(),
@@ -123,6 +129,18 @@ pub(super) fn clean_files(
         }
     }
     Ok(is_complete)
+}
+
+/// Deletes files of the revision table.
+pub(super) fn delete<'a>(
+    keyspaces: &Keyspaces,
+    files: impl IntoIterator<Item = &'a PartFile>,
+) -> Result<(), StateError> {
+    let (copies, originals): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| file.number.is_some());
+    for (keyspace, files) in [(&keyspaces.revisions, originals), (&keyspaces.parts, copies)] {
+        Inside(keyspace).delete(files.into_iter().map(|file| &file.file))?;
+    }
+    Ok(())
 }
 
 /// A finished rewrite.

@@ -2,22 +2,24 @@
 //! from the merged keyspace, which has the v2 tree and the users.
 
 use super::{
-    Keyspaces, StateError, StateStore, TABLE_BYTES, awaits_flush,
+    Keyspaces, StateError, StateStore, TABLE_BYTES,
     cleaner::{self, RESERVED_BYTES},
-    engine::{self, FULL_JOURNAL_BYTES, Inside},
-    failed,
+    engine::{FULL_JOURNAL_BYTES, Inside},
+    failed, journal,
     parts::Files,
     task::Stop,
 };
-use crate::storage::{budget::Urgency, wal::free_bytes};
-use bytes::Bytes;
-use quorate_core::kv::mvcc::Cleaning;
+use crate::storage::{budget::Urgency, durable::together, wal::free_bytes};
+use quorate_core::{
+    kv::mvcc::Cleaning,
+    storage::parse_revision_key,
+    types::{Revision, RevisionId},
+};
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 use tokio::sync::oneshot;
 
-/// The key whose deletion fills the journal. No row has it.
-const UNUSED_KEY: &[u8] = &[0xff; 60_000];
-const DELETES_PER_BATCH: usize = 16;
+/// The rows of the merged keyspace that have data of clients begin with these: the v2 tree, and the users.
+const CLIENT_ROWS: [&[u8]; 2] = [b"v2.", b"auth/"];
 /// Interval at which the task looks whether readers have released the old files.
 const RELEASE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -42,48 +44,52 @@ pub(super) struct Defragmentation {
 }
 
 impl StateStore {
-    /// Moves all rows into files, and makes fjall delete its journals. It has no call for that, so this writes
-    /// deletes that change nothing until the newest journal is full.
-    pub(super) fn empty_journal(&mut self) -> Result<(), StateError> {
-        self.sync()?;
-        let database = &self.database;
-        let keyspaces = &self.keyspaces;
-        for keyspace in [&keyspaces.revisions, &keyspaces.index_log, &keyspaces.meta] {
-            Inside(keyspace).flush(database)?;
+    /// The first row of the revision table that the journals have, and whether they have rows of [`CLIENT_ROWS`].
+    fn journal_content(&self) -> Result<(Option<RevisionId>, bool), StateError> {
+        let [meta, revisions, _] = self.keyspaces.with_values().map(Inside::number);
+        let (mut first, mut has_client_rows) = (None, false);
+        let visit = &mut |keyspace, key: &[u8]| {
+            if keyspace == revisions {
+                first = first.or_else(|| parse_revision_key(key));
+            }
+            has_client_rows |= keyspace == meta && CLIENT_ROWS.iter().any(|prefix| key.starts_with(prefix));
+        };
+        journal::visit_keys(&self.path, visit).map_err(failed("read the journals of", &self.path))?;
+        Ok((first, has_client_rows))
+    }
+
+    /// The files that may be rewritten. Empties the journal if it may have a value that must go, or if it has rows of
+    /// a file that may: fjall would add those again at the next start.
+    fn files_to_clean(&mut self, compacted: Revision) -> Result<Files, StateError> {
+        let (first, has_client_rows) = self.journal_content()?;
+        let mut files = Files::list(&self.keyspaces);
+        let in_journal = files.parts.partition_point(|file| first.is_none_or(|first| file.part.last < first));
+        let oldest = files.parts.get(in_journal).map(|file| file.part.first).into_iter().chain(first).min();
+        if has_client_rows || oldest.is_some_and(|oldest| oldest.main <= compacted) {
+            self.empty_journal()?;
+            return Ok(Files::list(&self.keyspaces));
         }
-        let written_bytes = self.marks.mark().offset;
-        let missing_bytes =
-            if written_bytes > 0 { FULL_JOURNAL_BYTES.saturating_sub(written_bytes) } else { 0 };
-        for _ in 0..missing_bytes.div_ceil((DELETES_PER_BATCH * UNUSED_KEY.len()) as u64) {
-            let mut batch = database.batch();
-            (0..DELETES_PER_BATCH)
-                .for_each(|_| batch.remove(&keyspaces.meta, Bytes::from_static(UNUSED_KEY)));
-            batch.commit()?;
-            engine::wait_while(database, || awaits_flush(&keyspaces.meta))?;
-        }
-        // Only a flush ends a journal, and it needs a row.
-        keyspaces.meta.remove(&UNUSED_KEY[..2])?;
-        Inside(&keyspaces.meta).flush(database)?;
-        engine::wait_while(database, || !engine::has_one_journal(database))?;
-        self.sync()
+        files.parts.truncate(in_journal);
+        Ok(files)
     }
 
     /// Does the part that no write may disturb. `None` if the disk has no room for it.
     pub(super) fn begin_defragmentation(
         &mut self,
         cleaning: &Cleaning,
+        compacted: Revision,
     ) -> Result<Option<Defragmentation>, StateError> {
         let needed_bytes = FULL_JOURNAL_BYTES + RESERVED_BYTES + self.keyspaces.meta.disk_space();
         if free_bytes(&self.path).map_err(failed("measure the free space of", &self.path))? < needed_bytes {
             return Ok(None);
         }
-        self.empty_journal()?;
+        let files = self.files_to_clean(compacted)?;
         let mut before = BTreeSet::new();
         for keyspace in self.keyspaces.with_values() {
             let folder = keyspace.path().join("tables");
             before.extend(cleaner::list(&folder).map_err(failed("list", &folder))?);
         }
-        Ok(Some(Defragmentation { cleaning: cleaning.clone(), files: Files::list(&self.keyspaces), before }))
+        Ok(Some(Defragmentation { cleaning: cleaning.clone(), files, before }))
     }
 }
 
@@ -98,9 +104,9 @@ impl Defragmentation {
     /// Needed rows are damaged.
     pub fn run(self, keyspaces: &Keyspaces, done: Defragmented, stop: &Stop) -> Result<(), StateError> {
         let Self { cleaning, files, mut before } = self;
-        let merged = Inside(&keyspaces.meta).merge_files(TABLE_BYTES).map_err(StateError::from);
+        let merge = || Ok(Inside(&keyspaces.meta).merge_files(TABLE_BYTES)?);
         let cleaned =
-            merged.and_then(|()| cleaner::clean_files(keyspaces, files, (cleaning, Urgency::Urgent), stop));
+            together([merge], || cleaner::clean_files(keyspaces, files, (cleaning, Urgency::Urgent), stop));
         let result = match cleaned {
             Ok(_) if stop.wait(Duration::ZERO) => return Ok(()),
             Ok(true) => Ok(()),

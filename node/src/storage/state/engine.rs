@@ -7,7 +7,7 @@ use fjall::{
     compaction::Fifo,
 };
 use lsm_tree::{InternalValue, Memtable, Table, Tree, compaction::MoveDown};
-use std::{ops::Bound, path::Path, sync::Arc, thread, time::Duration};
+use std::{collections::BTreeSet, ops::Bound, path::Path, sync::Arc, thread, time::Duration};
 
 pub(super) use fjall::LsmError;
 
@@ -18,6 +18,8 @@ pub(super) const FLUSH_PAUSE: Duration = Duration::from_millis(1);
 /// fjall compares all files of the first level with each other whenever it adds one. So they are moved to the
 /// last level, which rewrites nothing, once there are this many.
 pub(super) const FIRST_LEVEL_FILES_MAX: usize = 64;
+/// fjall's default for the files of the first level of a merged keyspace at which it merges them.
+pub(super) const MERGED_FILES_MIN: u8 = 4;
 const LAST_LEVEL: u8 = 6;
 
 pub(super) type Keys = (Bound<UserKey>, Bound<UserKey>);
@@ -124,6 +126,11 @@ impl<'a> Inside<'a> {
         self.0.path()
     }
 
+    /// Stands for the keyspace in the journal.
+    pub fn number(self) -> u64 {
+        self.0.id()
+    }
+
     pub fn files(self) -> Vec<File> {
         self.0.tree.current_version().iter_tables().cloned().map(File).collect()
     }
@@ -138,10 +145,21 @@ impl<'a> Inside<'a> {
         Ok(self.0.tree.get_version_history_lock().maintenance(self.path(), SeqNo::MAX)?)
     }
 
-    /// Removes a file that overlaps no other.
-    pub fn delete(self, file: &File) -> fjall::Result<()> {
-        let [first, last] = file.first_and_last_key();
-        Ok(self.0.tree.drop_range(first.clone()..=last.clone())?)
+    /// Removes files of a keyspace without overlaps. Neighbours share one new list, which costs five syncs.
+    pub fn delete<'f>(self, files: impl IntoIterator<Item = &'f File>) -> fjall::Result<()> {
+        let numbers: BTreeSet<u64> = files.into_iter().map(File::number).collect();
+        if numbers.is_empty() {
+            return Ok(());
+        }
+        let mut all = self.files();
+        all.sort_by(|one, other| one.first_and_last_key().cmp(&other.first_and_last_key()));
+        for neighbours in all.split(|file| !numbers.contains(&file.number())) {
+            if let (Some(first), Some(last)) = (neighbours.first(), neighbours.last()) {
+                let keys = first.first_and_last_key()[0].clone()..=last.first_and_last_key()[1].clone();
+                self.0.tree.drop_range(keys)?;
+            }
+        }
+        Ok(())
     }
 
     /// See [`FIRST_LEVEL_FILES_MAX`].
@@ -154,8 +172,15 @@ impl<'a> Inside<'a> {
 
     /// Merges all files into files of about this size, without replaced and deleted values.
     pub fn merge_files(self, file_bytes: u64) -> fjall::Result<()> {
-        self.0.tree.major_compact(file_bytes, SeqNo::MAX)?;
+        if self.0.table_count() > 0 {
+            self.0.tree.major_compact(file_bytes, SeqNo::MAX)?;
+        }
         self.forget_earlier_lists()
+    }
+
+    /// Whether the next file may need a merge. fjall looks for merges only after flushes by its own thread.
+    pub fn is_merge_due(self) -> bool {
+        self.0.l0_table_count() + 1 >= usize::from(MERGED_FILES_MIN)
     }
 
     /// The newest batch in files.
@@ -188,12 +213,23 @@ impl<'a> Inside<'a> {
         self.begin_flush(database)?;
         wait_while(database, || self.full_memtables() > 0)
     }
+
+    /// As [`Self::flush`], but on this thread. The journal must be synced, and no row may be written meanwhile.
+    pub fn flush_here(self) -> fjall::Result<()> {
+        let alone = self.0.tree.get_flush_lock();
+        self.0.tree.rotate_memtable();
+        Ok(self.0.tree.flush(&alone, 0).map(drop)?)
+    }
 }
 
 /// Waits for fjall's thread, unless it has failed.
 pub(super) fn wait_while(database: &Database, mut is_busy: impl FnMut() -> bool) -> fjall::Result<()> {
+    let mut has_waited = false;
     while is_busy() {
-        database.persist(PersistMode::Buffer)?;
+        // This waits for a running sync of the journal, and most waits end earlier.
+        if std::mem::replace(&mut has_waited, true) {
+            database.persist(PersistMode::Buffer)?;
+        }
         thread::sleep(FLUSH_PAUSE);
     }
     Ok(())
@@ -282,7 +318,7 @@ mod tests {
         open.add_file(&["b"]);
         let pinned = open.pin();
         let path = first.path().to_owned();
-        open.inside().delete(&first).unwrap();
+        open.inside().delete([&first]).unwrap();
         drop(first);
         open.inside().forget_earlier_lists().unwrap();
         assert!(open.inside().list_number() >= list + 2 && path.exists());
@@ -292,6 +328,17 @@ mod tests {
         // fjall's thread may still look at the list.
         wait_while(&open.database, || path.exists() && begun.elapsed().as_secs() < 30).unwrap();
         assert!(!path.exists());
+    }
+
+    #[test]
+    fn neighbouring_files_are_deleted_with_one_list() {
+        let open = appended();
+        ["a", "b", "c", "d", "e"].iter().for_each(|key| open.add_file(&[key]));
+        let mut files = open.inside().files();
+        files.sort_by_key(File::number);
+        let list = open.inside().list_number();
+        open.inside().delete([0, 1, 2, 4].map(|at| &files[at])).unwrap();
+        assert_eq!((keys(open.pin().range(&ALL)), open.inside().list_number()), ("d".into(), list + 2));
     }
 
     #[test]
@@ -326,6 +373,9 @@ mod tests {
         open.inside().begin_flush(&open.database).unwrap();
         thread::sleep(100 * FLUSH_PAUSE);
         assert_eq!((open.inside().full_memtables(), open.inside().files().len()), (1, 0));
+        open.keyspace.insert("b", "b").unwrap();
+        open.inside().flush_here().unwrap();
+        assert_eq!(keys(open.inside().files()[0].scan().unwrap()), "ab");
     }
 
     #[test]

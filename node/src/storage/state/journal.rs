@@ -7,8 +7,8 @@
 //! else.
 //!
 //! The format is that of the pinned release of fjall: `Start(1) count u32 seqno u64`, items, `End(3)
-//! xxh3-of-items u64 "FJL\x03"`. Zeros follow the last batch, because a journal is created with its full
-//! size.
+//! xxh3-of-items u64 "FJL\x03"`. Zeros may follow the last batch, because fjall creates a journal with its
+//! full size.
 
 use super::{engine::FULL_JOURNAL_BYTES, mark::Mark};
 use nix::{
@@ -91,7 +91,7 @@ pub(super) fn inspect(store: &Path, mark: &Mark) -> io::Result<JournalCheck> {
         let mut batches = Batches::open(path, 0)?;
         // The mark is at the end of a batch. The batches of another store's journal end elsewhere.
         let mut fits_mark = *id != mark.journal || mark.offset == 0;
-        while let Some(batch) = batches.next(true)? {
+        while let Some(batch) = batches.next(Reading::Checksums)? {
             // The head of a batch has no checksum, but sequence numbers always increase.
             if previous.is_some_and(|previous| batch <= previous) {
                 break;
@@ -144,14 +144,33 @@ pub(super) fn end(store: &Path, from: (u64, u64)) -> io::Result<(u64, u64)> {
     let newest = list(store)?.last().map_or(from.0, |(newest, _)| *newest);
     let begin = if newest == from.0 { from.1 } else { 0 };
     let mut batches = Batches::open(&path_of(store, newest), begin)?;
-    while batches.next(false)?.is_some() {
+    while batches.next(Reading::Lengths)?.is_some() {
         batches.at = batches.position()?;
     }
     Ok((newest, batches.at))
 }
 
-fn path_of(store: &Path, journal: u64) -> PathBuf {
+pub(super) fn path_of(store: &Path, journal: u64) -> PathBuf {
     store.join(format!("{journal}.jnl"))
+}
+
+/// Takes the number of a row's keyspace, and its key.
+type VisitKey<'a> = dyn FnMut(u64, &[u8]) + 'a;
+
+/// Visits each change in the journals, oldest first. No batch may be written meanwhile.
+///
+/// # Errors
+/// A journal that cannot be read.
+pub(super) fn visit_keys(store: &Path, visit: &mut VisitKey<'_>) -> io::Result<()> {
+    for (_, path) in list(store)? {
+        let mut batches = match Batches::open(&path, 0) {
+            // fjall has just deleted it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            opened => opened?,
+        };
+        while batches.next(Reading::Keys(visit))?.is_some() {}
+    }
+    Ok(())
 }
 
 /// Writes the unsynced batches of the newest journal again, and syncs them. Older journals were synced when
@@ -173,7 +192,9 @@ pub(super) fn write_again(store: &Path, mark: &Mark) -> io::Result<Range<u64>> {
         file.read_exact_at(&mut buffer[..count], at)?;
         file.write_all_at(&buffer[..count], at)?;
     }
-    file.sync_all()?;
+    if from < end {
+        file.sync_all()?;
+    }
     Ok(from..end)
 }
 
@@ -211,6 +232,13 @@ fn word(bytes: &[u8]) -> u32 {
     u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
 }
 
+/// The parts of a batch that are read.
+enum Reading<'a, 'v> {
+    Lengths,
+    Keys(&'a mut VisitKey<'v>),
+    Checksums,
+}
+
 /// Iterates over the batches of a journal.
 struct Batches {
     file: BufReader<File>,
@@ -233,9 +261,9 @@ impl Batches {
         self.file.stream_position()
     }
 
-    /// The sequence number of the next batch, if it is complete. `verify` also checks its checksum.
-    fn next(&mut self, verify: bool) -> io::Result<Option<u64>> {
-        match self.read_batch(verify) {
+    /// The sequence number of the next batch, if it is complete.
+    fn next(&mut self, reading: Reading<'_, '_>) -> io::Result<Option<u64>> {
+        match self.read_batch(reading) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
             other => other,
         }
@@ -252,9 +280,9 @@ impl Batches {
         Ok((tag == START).then(|| (u64::from_le_bytes(number), word(&start[1..5]))))
     }
 
-    fn read_batch(&mut self, verify: bool) -> io::Result<Option<u64>> {
+    fn read_batch(&mut self, mut reading: Reading<'_, '_>) -> io::Result<Option<u64>> {
         let Some((number, count)) = self.start()? else { return Ok(None) };
-        let mut hash = verify.then(Xxh3::new);
+        let mut hash = matches!(reading, Reading::Checksums).then(Xxh3::new);
         for _ in 0..count {
             let [tag] = self.array()?;
             if let Some(hash) = &mut hash {
@@ -268,7 +296,13 @@ impl Batches {
                     if let Some(hash) = &mut hash {
                         hash.update(&head);
                     }
-                    u64::from(u16::from_le_bytes([head[10], head[11]])) + u64::from(word(&head[16..]))
+                    let mut key_bytes = u16::from_le_bytes([head[10], head[11]]);
+                    if let Reading::Keys(visit) = &mut reading {
+                        self.buffer.resize(std::mem::take(&mut key_bytes).into(), 0);
+                        self.file.read_exact(&mut self.buffer)?;
+                        visit(u64::from(word(&head[2..])) | u64::from(word(&head[6..])) << 32, &self.buffer);
+                    }
+                    u64::from(key_bytes) + u64::from(word(&head[16..]))
                 }
                 CLEAR => 8,
                 _ => return Ok(None),

@@ -4,7 +4,6 @@
 //! The file has two slots, which are written in turn. If a write of one slot is interrupted, the other is
 //! still valid.
 
-use crate::storage::durable;
 use quorate_core::storage::codec;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -45,7 +44,7 @@ pub(super) struct MarkFile {
 }
 
 impl MarkFile {
-    /// Opens the file. If it is missing, creates it with a mark before all data.
+    /// Opens the file. If it is missing, creates it with a mark before all data; the caller syncs its name.
     ///
     /// # Errors
     /// A file that cannot be read or created, or that a newer release has written.
@@ -67,8 +66,6 @@ impl MarkFile {
         // No later mark would replace damage behind the slots.
         if file.metadata()?.len() != SLOTS * SLOT_BYTES {
             file.set_len(SLOTS * SLOT_BYTES)?;
-            file.sync_all()?;
-            durable::sync_directory(store)?;
         }
         Ok(Self { file, mark })
     }

@@ -2,9 +2,7 @@
 //! costs nothing, even if a needed row shares its block.
 
 use super::{
-    StateError, StateStore, cleaner,
-    engine::Inside,
-    failed,
+    StateError, StateStore, cleaner, failed,
     parts::{Files, PartFile, stored_key},
 };
 use bytes::Bytes;
@@ -43,12 +41,9 @@ impl StateStore {
                 })?;
                 number += 1;
             }
-            Inside(file.keyspace(&self.keyspaces)).delete(&file.file)?;
+            cleaner::delete(&self.keyspaces, [file])?;
         }
-        for file in files.replaced.iter().filter(is_damaged) {
-            Inside(file.keyspace(&self.keyspaces)).delete(&file.file)?;
-        }
-        Ok(())
+        cleaner::delete(&self.keyspaces, files.replaced.iter().filter(is_damaged))
     }
 
     /// The needed rows of a file, as they are stored.

@@ -16,7 +16,6 @@ use super::{
     engine::{File, Inside},
     filler,
 };
-use fjall::Keyspace;
 use quorate_core::{kv::mvcc::Part, storage::parse_revision_key, types::RevisionId};
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
@@ -39,10 +38,6 @@ impl PartFile {
         let id = |key: &[u8]| parse_revision_key(row_key(key)).unwrap_or_default();
         let number = first.first_chunk().filter(|_| first.len() > KEY_BYTES).copied().map(u64::from_be_bytes);
         Self { part: Part { first: id(&first), last: id(last), rows, bytes }, number, file }
-    }
-
-    pub const fn keyspace<'a>(&self, keyspaces: &'a Keyspaces) -> &'a Keyspace {
-        if self.number.is_some() { &keyspaces.parts } else { &keyspaces.revisions }
     }
 }
 

@@ -1,17 +1,18 @@
 //! The thread that writes to the state store.
 
 use super::{
-    DIVERGED, Defragmented, FjallReader, SUSPECT, StateError, StateStore, StoreMetrics, metrics::timed,
-    no_thread, receiving::Receiver, writer::StateWriter,
+    DIVERGED, Defragmented, FjallReader, SUSPECT, StateError, StateStore, StoreMetrics, backlog::Backlog,
+    metrics::timed, no_thread, receiving::Receiver, unpersisted_bytes, writer::StateWriter,
 };
 use crate::storage::{data_dir::StateDirectories, durable::sync_name};
 use quorate_core::{
     kv::mvcc::Cleaning,
     member::{StoreDone, StoreWork},
     storage::WriteBatch,
-    types::{BatchNumber, WriteNumber},
+    types::{BatchNumber, Revision, WriteNumber},
 };
 use std::{
+    collections::VecDeque,
     fs,
     path::PathBuf,
     sync::{
@@ -24,14 +25,17 @@ use std::{
 
 /// The longest wait for a job while the writer has tasks, or files to delete.
 const TEND_INTERVAL: Duration = Duration::from_millis(100);
-/// Queued batches are merged into one atomic write up to this size.
+/// Queued batches are merged into one atomic write up to this size ...
 const MERGE_BYTES: usize = 4 << 20;
+/// ... or to this much for each millisecond since the previous write. A flush costs eight syncs whatever its size, and
+/// fjall accepts no rows during six of them. So on a slow disk, only larger files raise the rate.
+const MERGE_BYTES_PER_MS: usize = 64 << 10;
 
 type Done = StoreDone<FjallReader>;
 
 enum Job {
     Store(StoreWork),
-    Defragment(Cleaning, Defragmented),
+    Defragment(Cleaning, Revision, Defragmented),
 }
 
 /// Queues jobs for the thread. [`quorate_core::machine::MachineLimits`]'s `unpersisted_bytes` limits the
@@ -40,6 +44,7 @@ enum Job {
 pub struct Persister {
     jobs: mpsc::Sender<Job>,
     metrics: StoreMetrics,
+    backlog: Backlog,
     /// The directory of the current state.
     path: Arc<Mutex<PathBuf>>,
     thread: thread::JoinHandle<()>,
@@ -63,11 +68,13 @@ impl Persister {
         let metrics = StoreMetrics::default();
         let observed = metrics.clone();
         let current = Arc::clone(&path);
+        let backlog = Backlog::new(store.memory);
+        let queued = backlog.clone();
         let thread = thread::Builder::new()
             .name("persister".into())
-            .spawn(move || run(store, receiver, &queue, (&observed, &current), report))
+            .spawn(move || run(store, receiver, (&queue, &queued), (&observed, &current), report))
             .map_err(no_thread)?;
-        Ok(Self { jobs, metrics, path, thread })
+        Ok(Self { jobs, metrics, backlog, path, thread })
     }
 
     /// Makes the next start check every file and row of the state. Call it before the member stops because of
@@ -93,7 +100,8 @@ impl Persister {
     /// # Panics
     /// If a batch needs a later write. Continuing could lose acknowledged writes.
     pub fn queue(&self, job: StoreWork, durable: WriteNumber) {
-        if let StoreWork::Persist { number, after, .. } = job {
+        if let StoreWork::Persist { number, after, ref batch, .. } = job {
+            self.backlog.add(batch.bytes);
             assert!(
                 after <= durable,
                 "batch {number} needs write {after} of the log, but only {durable} is durable"
@@ -103,9 +111,14 @@ impl Persister {
         let _ = self.jobs.send(Job::Store(job));
     }
 
+    /// The size from which a write should wait now, see [`super::backlog`].
+    pub(crate) fn held_write_bytes(&self) -> u64 {
+        self.backlog.held_write_bytes()
+    }
+
     /// Queues a defragmentation. It stops any earlier one.
-    pub(crate) fn defragment(&self, cleaning: Cleaning, done: Defragmented) {
-        let _ = self.jobs.send(Job::Defragment(cleaning, done));
+    pub(crate) fn defragment(&self, cleaning: Cleaning, compacted: Revision, done: Defragmented) {
+        let _ = self.jobs.send(Job::Defragment(cleaning, compacted, done));
     }
 
     #[must_use]
@@ -131,7 +144,7 @@ impl Persister {
 fn run(
     store: StateStore,
     mut receiver: Receiver,
-    queue: &mpsc::Receiver<Job>,
+    (queue, backlog): (&mpsc::Receiver<Job>, &Backlog),
     (metrics, path): (&StoreMetrics, &Mutex<PathBuf>),
     mut report: impl FnMut(Done),
 ) {
@@ -141,7 +154,9 @@ fn run(
         Err(error) => return report(failed(error.to_string())),
     };
     metrics.readers.follow(&writer.store.readers);
-    let mut waiting = None;
+    let mut waiting = VecDeque::new();
+    let mut written_at = Instant::now();
+    let merge_bytes_max = unpersisted_bytes(writer.store.memory) / 2;
     // When the first row of the state that is being received arrived.
     let mut receiving = None;
     loop {
@@ -151,14 +166,16 @@ fn run(
             Err(error) => return report(failed(writer.store.explain(&error))),
         }
         let job = match waiting
-            .take()
+            .pop_front()
             .map_or_else(|| next_job(queue, writer.is_idle() && receiver.is_idle()), Ok)
         {
             Ok(Job::Store(job)) => job,
-            Ok(Job::Defragment(cleaning, done)) => match writer.defragment(cleaning, done) {
-                Ok(()) => continue,
-                Err(error) => return report(failed(writer.store.explain(&error))),
-            },
+            Ok(Job::Defragment(cleaning, compacted, done)) => {
+                match writer.defragment(cleaning, compacted, done) {
+                    Ok(()) => continue,
+                    Err(error) => return report(failed(writer.store.explain(&error))),
+                }
+            }
             Err(RecvTimeoutError::Timeout) => {
                 receiver.sweep();
                 continue;
@@ -168,11 +185,17 @@ fn run(
         let not_stored = |error| Done::StateFailed(writer.store.explain(&error));
         let stored = |reader| Done::StateStored { reader };
         let done = match job {
-            StoreWork::Persist { mut number, mut batch, .. } => {
-                waiting = merge_next(queue, &mut number, &mut batch);
-                timed(&metrics.write_seconds, || writer.write(number, batch))
-                    .map(|number| Done::Persisted { number, reader: writer.store.reader() })
-            }
+            StoreWork::Persist { mut number, mut batch, .. } => timed(&metrics.write_seconds, || {
+                merge_next(queue, &mut waiting, MERGE_BYTES, (&mut number, &mut batch));
+                writer.wait_for_room(batch.bytes)?;
+                let waited_ms = std::mem::replace(&mut written_at, Instant::now()).elapsed().as_millis();
+                let bytes_max =
+                    (waited_ms * MERGE_BYTES_PER_MS as u128).min(merge_bytes_max as u128) as usize;
+                merge_next(queue, &mut waiting, bytes_max, (&mut number, &mut batch));
+                let bytes = batch.bytes;
+                writer.write(number, batch).inspect(|_| backlog.remove(bytes))
+            })
+            .map(|number| Done::Persisted { number, reader: writer.store.reader() }),
             StoreWork::Sync => timed(&metrics.sync_seconds, || writer.sync()).map(Done::Synced),
             StoreWork::Clean(cleaning) => {
                 writer.clean(cleaning);
@@ -210,19 +233,26 @@ fn run(
     }
 }
 
-/// Adds the batches that follow in the queue, up to [`MERGE_BYTES`]. Returns the job after them if it was
-/// taken from the queue.
-fn merge_next(queue: &mpsc::Receiver<Job>, number: &mut BatchNumber, batch: &mut WriteBatch) -> Option<Job> {
-    while batch.bytes < MERGE_BYTES {
-        match queue.try_recv().ok()? {
+/// Adds the batches that follow in the queue, up to `bytes_max`. Other jobs that it takes go to `waiting`. Batches may
+/// pass a sync, which then covers them, too, and a cleaning, which touches no later row.
+fn merge_next(
+    queue: &mpsc::Receiver<Job>,
+    waiting: &mut VecDeque<Job>,
+    bytes_max: usize,
+    (number, batch): (&mut BatchNumber, &mut WriteBatch),
+) {
+    while batch.bytes < bytes_max
+        && waiting.back().is_none_or(|job| matches!(job, Job::Store(StoreWork::Sync | StoreWork::Clean(_))))
+        && let Ok(job) = queue.try_recv()
+    {
+        match job {
             Job::Store(StoreWork::Persist { number: later, batch: next, .. }) => {
                 *number = later;
                 batch.absorb(next);
             }
-            other => return Some(other),
+            other => waiting.push_back(other),
         }
     }
-    None
 }
 
 /// Waits for a job, but only briefly while there is space to free.

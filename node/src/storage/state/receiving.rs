@@ -1,7 +1,7 @@
 //! A snapshot from another member: it is received into a new state directory, which then replaces the current
 //! one.
 
-use super::{FjallReader, StateError, StateStore, failed, sync_name, writer::StateWriter};
+use super::{FjallReader, Keyspaces, StateError, StateStore, failed, sync_name, writer::StateWriter};
 use crate::storage::{
     data_dir::{DELETED_EXTENSION, StateDirectories, is_being_deleted},
     durable,
@@ -23,7 +23,8 @@ pub struct Receiver {
     memory: MemoryBudget,
     receiving: Option<(StateNumber, StateWriter)>,
     /// Previous state directories with their reader counts. A directory is deleted after its last reader.
-    obsolete: Vec<(PathBuf, Arc<()>)>,
+    /// The keyspaces are here because their end syncs the journal, which no reader should wait for.
+    obsolete: Vec<(PathBuf, Arc<()>, Arc<Keyspaces>)>,
 }
 
 impl fmt::Debug for Receiver {
@@ -95,7 +96,8 @@ impl Receiver {
         self.writer(state)?;
         let Some((_, received)) = self.receiving.take() else { return Ok(()) };
         let before = std::mem::replace(current, received);
-        self.obsolete.push((before.store.path.clone(), Arc::clone(&before.store.readers)));
+        let StateStore { path, readers, keyspaces, .. } = &before.store;
+        self.obsolete.push((path.clone(), Arc::clone(readers), Arc::clone(keyspaces)));
         Ok(())
     }
 
@@ -111,13 +113,12 @@ impl Receiver {
 
     /// Deletes previous states that have no reader.
     pub(super) fn sweep(&mut self) {
-        self.obsolete.retain(|(path, readers)| {
-            let read = Arc::strong_count(readers) > 1;
-            if !read {
-                log_failure(StateStore::retire(path));
-            }
-            read
-        });
+        for (path, _, keyspaces) in
+            self.obsolete.extract_if(.., |(_, readers, _)| Arc::strong_count(readers) == 1)
+        {
+            drop(keyspaces);
+            log_failure(StateStore::retire(&path));
+        }
     }
 }
 

@@ -303,7 +303,7 @@ mod tests {
             let keyspace = &store.keyspaces.meta;
             keyspace.insert(&key[..], &key[..]).unwrap();
             Inside(keyspace).flush(&store.database).unwrap();
-            (root, Inside(keyspace).path().join("tables/0"))
+            (root, Inside(keyspace).path().join("tables/1"))
         });
         fs::copy(other, &own).unwrap();
         assert_lost(root.path(), &own);

@@ -363,6 +363,25 @@ fn an_older_journal_is_accepted_only_if_it_is_full() {
 }
 
 #[test]
+fn the_first_journal_is_deleted_once_it_is_full() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut host = Host::open(directory.path());
+    let row = vec![7; 200_000];
+    let has_next = || directory.path().join("1.jnl").exists();
+    let mut revisions = 2..;
+    while !has_next() {
+        let key = revision_key(id(revisions.next().unwrap()));
+        host.commit(&[(Table::Meta, b"applied", Some(b"1")), (Table::Revisions, &key, Some(&row))]);
+    }
+    let begun = std::time::Instant::now();
+    while directory.path().join("0.jnl").exists() {
+        assert!(begun.elapsed().as_secs() < 60, "the small memtable keeps the journal");
+        host.commit(&[(Table::Meta, b"applied", Some(b"1"))]);
+        std::thread::sleep(std::time::Duration::from_millis(20));
+    }
+}
+
+#[test]
 fn a_missing_journal_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
     let journal = synced(directory.path());

@@ -1,7 +1,7 @@
 //! Writes to one state store, and runs the tasks that check and clean its files.
 
 use super::{
-    Defragmented, StateError, StateStore, Unfinished, awaits_flush, cleaner,
+    Defragmented, StateError, StateStore, Unfinished, awaits_flush, cleaner, created_memtable_bytes,
     engine::{self, Inside},
     filler::Fillers,
     parts, tables,
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_core::{
     kv::mvcc::Cleaning,
     storage::{RowOp, Table, WriteBatch},
-    types::BatchNumber,
+    types::{BatchNumber, Revision},
 };
 use std::sync::Arc;
 
@@ -33,6 +33,8 @@ pub(super) struct StateWriter {
     last_keys: [Bytes; 3],
     /// The files for which [`Self::tend`] has last returned `true`.
     reported_lists: ([u64; 3], u64),
+    /// Whether the previous write has found a full journal.
+    has_full_journal: bool,
 }
 
 impl StateWriter {
@@ -54,7 +56,19 @@ impl StateWriter {
             written,
             last_keys,
             reported_lists,
+            has_full_journal: false,
         })
+    }
+
+    /// Waits for a running flush of values if `bytes` would fill the next memtable. That memtable can then take all
+    /// rows that have arrived meanwhile.
+    pub fn wait_for_room(&self, bytes: usize) -> Result<(), StateError> {
+        let revisions = &self.store.keyspaces.revisions;
+        let inside = Inside(revisions);
+        let room = created_memtable_bytes(revisions).saturating_sub(bytes as u64);
+        Ok(engine::wait_while(&self.store.database, || {
+            inside.full_memtables() > 0 && inside.memtable_bytes() > room
+        })?)
     }
 
     /// Writes rows atomically, without a sync.
@@ -106,6 +120,11 @@ impl StateWriter {
         revisions.move_files_down()?;
         // fjall flushes a full memtable only after a write to it. After a restart, another one may be full.
         engine::wait_while(database, || written.into_iter().flatten().any(awaits_flush))?;
+        let had_full_journal =
+            std::mem::replace(&mut self.has_full_journal, !engine::has_one_journal(database));
+        if self.has_full_journal && !had_full_journal {
+            self.store.release_full_journal()?;
+        }
         // Several of them in one batch show that this thread is behind already.
         if large_rows == 1
             && revisions.full_memtables() == 0
@@ -126,12 +145,17 @@ impl StateWriter {
         self.cleaning = Some(cleaning);
     }
 
-    /// Leaves no compacted value in any file. `cleaning` must know all rows that were written. Writes wait until
-    /// the journal is empty.
-    pub fn defragment(&mut self, cleaning: Cleaning, done: Defragmented) -> Result<(), StateError> {
+    /// Leaves no compacted value in any file. `cleaning` must know all rows that were written, and none
+    /// after `compacted` is garbage. Writes wait until the journal is empty.
+    pub fn defragment(
+        &mut self,
+        cleaning: Cleaning,
+        compacted: Revision,
+        done: Defragmented,
+    ) -> Result<(), StateError> {
         Task::finish(&mut self.cleaner)?;
         self.cleaning = None;
-        let Some(rest) = self.store.begin_defragmentation(&cleaning)? else {
+        let Some(rest) = self.store.begin_defragmentation(&cleaning, compacted)? else {
             let _ = done.send(Err(Unfinished::NoSpace));
             self.clean(cleaning);
             return Ok(());

@@ -18,6 +18,8 @@ use std::{
     time::Instant,
 };
 
+/// The extension of a segment that waits to be deleted.
+pub(super) const RELEASED: &str = "released.tmp";
 /// If this many files or more are queued, the thread deletes without pauses, to keep up with the writer.
 const PACED_FILES: usize = 32;
 /// If the disk has free space for fewer than this many segments, the thread deletes without pauses.
@@ -40,7 +42,7 @@ impl Deleter {
     /// Gives the segment a temporary name, so that it is no longer part of the log. If the process ends before
     /// the file is deleted, the next start deletes it.
     pub fn delete(&self, segment: &Path) -> Result<(), WalError> {
-        let released = segment.with_extension("released.tmp");
+        let released = segment.with_extension(RELEASED);
         fs::rename(segment, &released).map_err(failed("remove", segment))?;
         // The thread outlives this sender, and a panic ends the process.
         let _ = self.0.send(released);

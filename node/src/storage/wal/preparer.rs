@@ -9,11 +9,20 @@ use std::{
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    thread,
+    time::{Duration, Instant},
 };
 
 /// Segments that are prepared in advance.
 const PREPARED_SEGMENTS: usize = 2;
 const ZERO_FILL_BYTES: usize = 1 << 20;
+/// If even the sync of an empty file takes this long, small pieces may save the log nothing.
+const SLOW_SYNC: Duration = Duration::from_millis(20);
+/// On such a disk, the log makes this many syncs alone before each piece, unless that takes longer than [`PAUSE_MAX`].
+const LOG_SYNCS: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A piece is at most this many times as large as the one before.
+const PIECE_GROWTH: u64 = 16;
 
 /// When the zeros of a new segment are synced.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,15 +39,37 @@ pub(super) enum FillSync {
 pub(super) fn zero_filled(path: &Path, length: u64, sync: FillSync) -> Result<(PathBuf, File), WalError> {
     let file = File::create(path).map_err(failed("create", path))?;
     let zeros = vec![0; ZERO_FILL_BYTES];
+    let timed_sync = || {
+        let begun = Instant::now();
+        file.sync_data().map(|()| begun.elapsed()).map_err(failed("sync", path))
+    };
+    let mut piece_bytes = if sync == FillSync::EachPiece { ZERO_FILL_BYTES as u64 } else { length };
+    let mut fastest = if piece_bytes < length { timed_sync()? } else { Duration::ZERO };
+    let mut synced = 0;
     for offset in (0..length).step_by(ZERO_FILL_BYTES) {
+        if offset - synced >= piece_bytes {
+            let took = timed_sync()?;
+            synced = offset;
+            fastest = fastest.min(took);
+            piece_bytes = next_piece_bytes(piece_bytes, fastest, took);
+        }
+        if offset == synced && fastest >= SLOW_SYNC {
+            thread::sleep((fastest * LOG_SYNCS).min(PAUSE_MAX));
+        }
         let count = usize::try_from(length - offset).unwrap_or(usize::MAX).min(zeros.len());
         file.write_all_at(&zeros[..count], offset).map_err(failed("fill", path))?;
-        if sync == FillSync::EachPiece {
-            file.sync_data().map_err(failed("sync", path))?;
-        }
     }
     file.sync_all().map_err(failed("sync", path))?;
     Ok((path.to_owned(), file))
+}
+
+/// A piece grows until writing it takes as long as a sync takes anyway.
+fn next_piece_bytes(bytes: u64, fastest: Duration, took: Duration) -> u64 {
+    if fastest < SLOW_SYNC {
+        return ZERO_FILL_BYTES as u64;
+    }
+    let factor = fastest.div_duration_f64(took.saturating_sub(fastest));
+    ((bytes as f64 * factor) as u64).clamp(ZERO_FILL_BYTES as u64, bytes * PIECE_GROWTH)
 }
 
 /// As [`zero_filled`], only if the disk has room for two such files: the remaining space is reserved for
@@ -125,5 +156,19 @@ impl Drop for StopPreparer {
     fn drop(&mut self) {
         self.0.lock().ended = true;
         self.0.changed.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_grow_only_while_their_size_hardly_slows_a_slow_sync() {
+        let next_mib = |(mib, fastest, took): (u64, u64, u64)| {
+            next_piece_bytes(mib << 20, Duration::from_millis(fastest), Duration::from_millis(took)) >> 20
+        };
+        let cases = [(1, 2, 2), (1, 500, 500), (1, 500, 625), (1, 50, 150), (16, 500, 2_500)];
+        assert_eq!(cases.map(next_mib), [1, 16, 4, 1, 4]);
     }
 }

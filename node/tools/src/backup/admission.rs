@@ -11,7 +11,7 @@ use super::{
     store::{Origin, Store, Tip, Writer, damage_of},
 };
 use crate::{
-    client::{ANSWER_LIMIT, Channel, reader, requests::every_key},
+    client::{ANSWER_LIMIT, Channel, member_status, reader, requests::every_key},
     output::report,
 };
 use anyhow::{Result, ensure};
@@ -26,7 +26,6 @@ use quorate_web::proto::etcdserverpb::{
     range_request::{SortOrder, SortTarget},
 };
 use std::{collections::BTreeSet, sync::Arc};
-use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// If the last saved change is compacted, this many created keys and this many modified keys are compared.
@@ -40,11 +39,27 @@ const LASTING_DISPUTE: Name = Name::Disputed(WallMs(u64::MAX));
 #[error("{1}")]
 pub(super) struct Refused(pub Refusal, pub String);
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the member encrypts its data, but this backup would not: add --encryption-key-file, or --unencrypted to save \
+     readable files"
+)]
+pub(super) struct PlainCopy;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0}, which no backup can save: add --without-v2 to save only the v3 data, and keep a copy of etcd's data \
+     directory for the rest"
+)]
+pub(super) struct LacksV2(String);
+
 /// The place, as seen by one cluster.
 struct Found {
     branches: Vec<Branch>,
     /// The newest history of its lineage, or else an empty one in `fresh`.
     own: History,
+    /// If so, `own` is the history from before a switch between etcd and Quorate. The cluster must have its data.
+    is_switch: bool,
     origin: Origin,
     /// `None` if the newest object cannot be read.
     tip: Option<Tip>,
@@ -66,14 +81,22 @@ impl Found {
         let lineage = identity.id();
         let fresh =
             Folder { began: histories.iter().map(|history| history.written().0).max().unwrap_or(0), lineage };
-        let own = histories.iter().rfind(|history| history.folder.lineage == lineage).cloned();
+        let origins = histories.iter().map(|history| store.origin(history)).collect::<Result<Vec<_>>>()?;
+        let own = histories.iter().rfind(|history| history.folder.lineage == lineage);
+        // etcd keeps its lineage when it returns, but Quorate draws a new one at each switch.
+        let switched = histories
+            .iter()
+            .zip(&origins)
+            .rfind(|(_, origin)| origin.identity.cluster == identity.cluster)
+            .filter(|(_, origin)| identity.may_have_switched_from(&origin.identity))
+            .filter(|_| identity.is_etcd || own.is_none());
+        let own = switched.map(|(history, _)| history).or(own).cloned();
         let ancestor =
             histories.iter().rfind(|history| identity.lineage.fork_from(history.folder.lineage).is_some());
         store.require_key_file(own.as_ref().or(ancestor))?;
         let own = own.unwrap_or_else(|| History::new(fresh, Vec::new()));
         let newest_name = own.newest_first().first().map(|(_, name)| *name);
         let newest = newest_name.map(|name| damage_of(store.read(own.folder, name))).transpose()?;
-        let origins = histories.iter().map(|history| store.origin(history)).collect::<Result<Vec<_>>>()?;
         let last = histories.last().map_or(fresh, |history| history.folder);
         let origin = store.origin(&own)?;
         let tip = newest.and_then(Result::ok).map(|body| body.tip);
@@ -83,6 +106,7 @@ impl Found {
         let parent =
             ancestor.filter(|history| recoveries.any(|fork| fork.parent == Some(history.folder.lineage)));
         let counted = match parent {
+            _ if switched.is_some() => None,
             Some(parent) if newest_name.is_none() => store.tip(parent)?,
             _ => readable,
         };
@@ -97,6 +121,7 @@ impl Found {
             has_cluster_id: origins.iter().any(|origin| origin.identity.cluster == identity.cluster),
             code: format!("{:08x}", xxh3_64(format!("{lineage} {last}").as_bytes()) >> 32),
             own,
+            is_switch: switched.is_some(),
             fresh,
         })
     }
@@ -111,6 +136,13 @@ impl Backup<'_> {
             id == wanted,
             "cluster ID mismatch: the member belongs to cluster {id}, but --cluster-id is {wanted}"
         );
+        if self.options.encryption_key_file.is_none() && !self.options.unencrypted && !identity.is_etcd {
+            ensure!(!self.ask(member, ANSWER_LIMIT, cluster::is_encrypted).await?, PlainCopy);
+        }
+        if identity.is_etcd && !self.options.without_v2 {
+            let version = self.ask(member, ANSWER_LIMIT, member_status).await?.version;
+            self.client.v2_data_of_etcd(&[version]).await.map_or(Ok(()), |reason| Err(LacksV2(reason)))?;
+        }
         let asking = identity.clone();
         let mut found = self.with_store(move |store| Found::read(store, &asking)).await?;
         let newest = async || {
@@ -146,8 +178,8 @@ impl Backup<'_> {
         let owners = self.options.owner.into_iter().chain(owners).take(OWNERS_MAX).collect();
         let folder = own.folder;
         let writer = self.with_store(move |store| {
-            let writer =
-                Writer { folder, origin: Origin { identity, owners, key: store.choose_key(old_key)? } };
+            let key = store.choose_key(old_key)?;
+            let writer = Writer { folder, origin: Origin { identity, owners, key, is_archived: false } };
             store.store_keys(&writer).map(|()| Arc::new(writer))
         });
         let writer = writer.await?;
@@ -163,6 +195,7 @@ impl Backup<'_> {
         let saved =
             Some(next_tip.confirmed.time).filter(|time| !self.options.once && (1..=now.0).contains(&time.0));
         self.progress.borrow_mut().resume(&own, saved);
+        self.publish();
         Ok((
             Session {
                 backup: self,
@@ -170,7 +203,6 @@ impl Backup<'_> {
                 writer,
                 recorder: recorder.into(),
                 snapshot: snapshot.into(),
-                began: (now.max(own.written()), Instant::now()),
                 compared: own.written().into(),
                 has_rival: false.into(),
             },
@@ -223,17 +255,22 @@ impl Backup<'_> {
         let mut mark = Name::Disputed(own.written());
         if has_last_change != Some(false) {
             let least = found.unversioned_changes;
-            if least > 0 && self.ask(member, ANSWER_LIMIT, cluster::unversioned_changes).await? < least {
+            if least > 0
+                && !identity.is_etcd
+                && self.ask(member, ANSWER_LIMIT, cluster::unversioned_changes).await? < least
+            {
                 has_last_change = Some(false);
                 mark = LASTING_DISPUTE;
             } else if own.names().any(|name| name == LASTING_DISPUTE) {
                 has_last_change = None;
             }
         }
-        let writer =
-            backup::Writer { lineage: &identity.lineage, owner: options.owner, revision, has_last_change };
+        let lineage = if found.is_switch { &found.origin.identity.lineage } else { &identity.lineage };
+        let writer = backup::Writer { lineage, owner: options.owner, revision, has_last_change };
         let mut decision = backup::admit(&found.branches, &writer);
-        let mut continues = true;
+        let mut continues = !found.is_switch;
+        // The ID of a cluster follows from its flags, so it proves less than a lineage.
+        let has_only_id = identity.is_etcd || found.is_switch;
         if let Some(problem) = found.key_problem.as_ref().filter(|_| decision.is_ok()) {
             // Unreadable data cannot be compared, so the retention must not delete it.
             report(format_args!("{problem}; continuing in a new folder"));
@@ -241,11 +278,11 @@ impl Backup<'_> {
         }
         // An old disk has the same lineage, and an empty etcd has its old ID, so only the keys can reveal them.
         if decision.is_ok() && has_last_change.is_none() && own.last() > Revision(1) {
-            match self.has_saved_keys(member, own.clone(), identity.is_etcd).await {
+            match self.has_saved_keys(member, own.clone(), has_only_id).await {
                 Ok(Some(true)) => {}
                 Ok(Some(false)) => decision = Err(Refusal::Disputed),
-                Ok(None) => continues = !identity.is_etcd,
-                Err(error) if identity.is_etcd => return Err(error),
+                Ok(None) => continues = !has_only_id,
+                Err(error) if has_only_id => return Err(error),
                 // The lineage is right, so a range that is too expensive must not stop the backup for ever.
                 Err(error) => report(format_args!("cannot compare the keys with the backup: {error:#}")),
             }
@@ -297,7 +334,7 @@ impl Backup<'_> {
         &self,
         member: &Channel,
         history: History,
-        is_etcd: bool,
+        has_only_id: bool,
     ) -> Result<Option<bool>> {
         let last = history.last();
         let mut keys = Vec::new();
@@ -315,7 +352,7 @@ impl Backup<'_> {
                 .await?;
             keys.append(&mut found.into_inner().kvs);
         }
-        let Some(&snapshot) = history.snapshots.last().filter(|_| is_etcd || !keys.is_empty()) else {
+        let Some(&snapshot) = history.snapshots.last().filter(|_| has_only_id || !keys.is_empty()) else {
             return Ok(None);
         };
         let compared = self.with_store(move |store| {

@@ -61,6 +61,12 @@ impl Identity {
     pub fn id(&self) -> LineageId {
         self.lineage.id.unwrap_or_default()
     }
+
+    /// A switch in place, in either direction, keeps the ID of the cluster and its revisions, but not its lineage.
+    pub fn may_have_switched_from(&self, earlier: &Self) -> bool {
+        let is_imported = self.lineage.is_from_files && self.lineage.forks.is_empty();
+        self.cluster == earlier.cluster && self.is_etcd != earlier.is_etcd && (self.is_etcd || is_imported)
+    }
 }
 
 /// Fails if the members that answer belong to different clusters.
@@ -96,6 +102,11 @@ async fn head(member: Channel) -> Result<ContentResponse, Status> {
     let mut responses = BackupClient::new(member).content(request).await?.into_inner();
     let head = responses.message().await?;
     responses.trailers().await.map(|_| head.unwrap_or_default())
+}
+
+/// Whether a member of Quorate encrypts its data.
+pub async fn is_encrypted(member: Channel) -> Result<bool, Status> {
+    Ok(head(member).await?.is_encrypted)
 }
 
 /// A number that rises with each acknowledged change of users, roles or v2 keys. etcd has none.
@@ -217,12 +228,8 @@ pub async fn digest_at(member: Channel, revision: Revision) -> Result<Option<u64
     Ok(if is_whole().await? { found.map(|(_, rows)| digest(&rows)) } else { None })
 }
 
-pub async fn warn_of_missing_content(client: &Client, member: &Channel) {
+pub async fn warn_of_late_users(client: &Client, member: &Channel) {
     if let Ok(Ok((_, Err(reason)))) = timeout(ANSWER_LIMIT, client.auth_status(member.clone())).await {
         report(format_args!("{reason:#}. This backup saves them only with each snapshot"));
-    }
-    let version = client.status(member, ANSWER_LIMIT).await.map(|status| status.version);
-    if let Some(reason) = client.v2_data_of_etcd(version.as_slice()).await {
-        report(format_args!("{reason}. This backup lacks them: also keep a copy of etcd's data directory"));
     }
 }

@@ -1,20 +1,25 @@
 //! `--restore-from`: the first data of a member that founds a cluster. The id of the cluster follows from the
 //! restore point, so members with different data reject each other.
 
-use super::{history::History, moment::Moment, place::Place, selection, source::Source, store::Store};
+use super::{
+    history::History, moment::Moment, place::Place, recorder::IDLE_SPAN_MS, selection, source::Source,
+    store::Store,
+};
 use crate::new_member;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use quorate_config::identity::{Founding, restored_cluster_id};
 use quorate_core::{
     cluster::backup::{Branch, bump_beyond, is_stale, was_restored},
+    cluster::revisions::stored_bump,
     command::AlarmKind,
     types::{ClusterId, Revision},
 };
 use quorate_etcd::Destination;
 use quorate_node::{import::LogToContinue, startup::restore::Request};
-use std::{path::Path, sync::Arc, thread, time::Duration};
+use std::{path::Path, slice, sync::Arc, thread, time::Duration};
 
-/// A running backup writes about once a second. After this time without a write, it counts as ended.
+/// A running backup writes about once a second. After this time without a write, it counts as ended. That of an idle
+/// cluster also gets the time that its last object covers.
 const QUIET_TIME: Duration = Duration::from_secs(3);
 
 /// Writes the data of a backup to the empty data directory of a member. Returns its revision, and warnings.
@@ -22,7 +27,7 @@ const QUIET_TIME: Duration = Duration::from_secs(3);
 /// # Errors
 /// The backup is missing, damaged, stale or still growing, or the running members have other data.
 pub fn restore_founder(request: &Request<'_>) -> Result<(Revision, Vec<String>)> {
-    let &Request { location, settings, directory, founding, running } = request;
+    let &Request { location, settings, directory, founding, running, .. } = request;
     let mut target = Vec::new();
     // This listing comes first, so that a growing source is not older than itself.
     if let Some(to) = settings.backup_to.as_deref().filter(|_| running.is_none()) {
@@ -52,7 +57,8 @@ pub fn restore_founder(request: &Request<'_>) -> Result<(Revision, Vec<String>)>
              purpose, set a new --backup-to, or use `quorate snapshot restore`"
         );
     }
-    let bump_revision = bump_beyond(&branches, source.revision(), settings.restore_bump_revision);
+    let bump_revision =
+        stored_bump(bump_beyond(&branches, source.revision(), settings.restore_bump_revision));
     let content = source.point.map_or(0, |point| point.snapshot.0);
     let revision = Revision(source.revision().0.saturating_add(bump_revision));
     let cluster = restored_cluster_id(ClusterId(founding.cluster.0 ^ content), revision);
@@ -63,7 +69,7 @@ pub fn restore_founder(request: &Request<'_>) -> Result<(Revision, Vec<String>)>
     );
     let mut warnings = std::mem::take(&mut source.avoided);
     if source.has_old_users {
-        warnings.push("the backup may lack the last change of users, roles or alarms: check them, and whether authentication is enabled".into());
+        warnings.push("the backup may lack the last change of users, roles or alarms: check them".into());
     }
     if source.state.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
         warnings.push("the saved cluster had the alarm CORRUPT: check the restored data".into());
@@ -76,7 +82,10 @@ pub fn restore_founder(request: &Request<'_>) -> Result<(Revision, Vec<String>)>
     let destination =
         Destination { forks, bump_revision, mark_compacted, ..new_member::destination(founding) };
     let log = LogToContinue::empty(Founding { cluster, ..founding.clone() }.identity());
-    Ok((source.import(directory, log, &destination, &|_| {})?.keys.revision, warnings))
+    let restored = source.revision();
+    request.make_room(restored)?;
+    source.import(directory, log, &destination, &|_| {})?;
+    Ok((restored, warnings))
 }
 
 fn list(request: &Request<'_>, location: &Path) -> Result<(Arc<Store>, Vec<History>)> {
@@ -96,7 +105,8 @@ fn list(request: &Request<'_>, location: &Path) -> Result<(Arc<Store>, Vec<Histo
 }
 
 fn open_backup(request: &Request<'_>) -> Result<(Source, Vec<Branch>)> {
-    let at = request.settings.restore_at.as_deref();
+    let settings = request.settings;
+    let at = settings.restore_at.as_deref();
     let owner = Some(request.founding.cluster);
     ensure!(
         !at.is_some_and(|at| at.ends_with("ago")),
@@ -106,22 +116,37 @@ fn open_backup(request: &Request<'_>) -> Result<(Source, Vec<Branch>)> {
     let (store, histories) = list(request, request.location)?;
     let source = selection::select(&store, &histories, moment, owner);
     let source = source.map_err(|error| anyhow!(format!("{error:#}").replace("--at ", "--restore-at ")))?;
+    // A backup in an earlier format has none.
     let history = histories.iter().rfind(|history| Some(history.folder.lineage) == source.branch.lineage.id);
-    let history = history.context("the restored folder is not listed")?;
     // A founder that has never run the backup is none of its owners.
-    let is_own = source.branch.belongs_to(owner) || Some(store.origin(history)?.identity.cluster) == owner;
+    let origin = history.map(|history| store.origin(history)).transpose()?;
+    let is_own = source.branch.belongs_to(owner) || origin.map(|origin| origin.identity.cluster) == owner;
     // The flags may be older than the growth of the cluster, and the other members may still have its data.
-    if request.founding.members.len() == 1 && is_own {
+    if let Some(history) = history.filter(|_| request.founding.members.len() == 1 && is_own) {
         ensure!(
             !store.tip(history)?.is_some_and(|tip| tip.has_peers),
             "the saved cluster had several members, but --initial-cluster lists only one: list all members. To \
              continue alone after the loss of the others, set another --initial-cluster-token"
         );
     }
+    if !settings.restore_without_login && request.running.is_none() && !source.state.auth().is_enabled() {
+        const REMEDY: &str = "add --users-file, or --restore-without-login to serve all clients";
+        let newest = at
+            .map(|_| selection::select(&store, history.map_or(&[], slice::from_ref), Moment::Newest, owner));
+        let newest =
+            newest.transpose().with_context(|| format!("cannot check for a later login ({REMEDY})"))?;
+        let newest = newest.as_ref().unwrap_or(&source);
+        ensure!(
+            !newest.has_old_users && !newest.state.auth().is_enabled(),
+            "the restored data needs no login, but the saved cluster may have enabled authentication later: {REMEDY}"
+        );
+    }
     // A copy with the flags of a running cluster would supersede it. Several members would restore different data.
     let needs_quiet = is_own || at.is_none() && request.founding.members.len() > 1;
     if needs_quiet && request.running.is_none() {
-        thread::sleep(QUIET_TIME);
+        let last = history.and_then(|history| history.changes.iter().max_by_key(|segment| segment.until));
+        let span_ms = last.map_or(0, |last| last.until.0.saturating_sub(last.from.0).min(IDLE_SPAN_MS));
+        thread::sleep(QUIET_TIME + Duration::from_millis(span_ms));
         let has_grown = |now: &Branch| {
             now.lineage.id == source.branch.lineage.id
                 && now.began == source.branch.began

@@ -8,19 +8,19 @@ use prometheus_client::{
     registry::Registry,
 };
 use quorate_core::types::WallMs;
-use quorate_node::startup::own_backup::GAUGES;
+use quorate_node::startup::own_backup::Report;
 use std::{collections::BTreeMap, path::Path};
 
-/// A part of the backup that can fail on its own.
+/// A part of the backup that can fail on its own. Causes come before their effects.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Task {
+    Uploads,
     Changes,
     Checks,
     Snapshots,
     Verification,
-    Metrics,
-    Uploads,
     Upkeep,
+    Metrics,
 }
 
 /// Times are `None` until the first success.
@@ -36,6 +36,7 @@ pub(super) struct Progress {
     /// Whether the newest moment needs a new snapshot, because an object is missing or wrong.
     pub is_wrong: bool,
     pub has_failed_trial: bool,
+    pub is_verifying: bool,
     pub is_refused: bool,
     /// Whether this process has had a session.
     pub is_admitted: bool,
@@ -62,16 +63,29 @@ impl Progress {
         self.failing.remove(&task).is_some()
     }
 
+    pub fn report(&self) -> Report {
+        Report {
+            saved_until: self.current,
+            snapshot: self.snapshot,
+            verified: self.verified,
+            errors: self.failing.values().cloned().collect(),
+            is_broken: self.is_wrong || self.has_failed_trial,
+            is_refused: self.is_refused,
+            is_verifying: self.is_verifying,
+        }
+    }
+
     pub fn write(&self, path: &Path) -> Result<()> {
         let mut metrics = Registry::default();
-        let [times @ .., failing, refused] = GAUGES;
-        for ((name, help), time) in times.into_iter().zip([self.current, self.snapshot, self.verified]) {
-            let seconds = time.map_or(0.0, |time| time.0 as f64 / 1_000.0);
-            metrics.register(name, help, ConstGauge::new(seconds));
+        for (name, help, value) in self.report().gauges() {
+            // The counts are integers, as scripts may compare their text.
+            if name.ends_with("_seconds") {
+                metrics.register(name, help, ConstGauge::new(value));
+            } else {
+                metrics.register(name, help, ConstGauge::new(value as i64));
+            }
         }
         metrics.register("quorate_backup_errors", "Failed attempts", ConstCounter::new(self.errors));
-        metrics.register(failing.0, failing.1, ConstGauge::new(self.failing.len() as i64));
-        metrics.register(refused.0, refused.1, ConstGauge::new(i64::from(self.is_refused)));
         let mut text = String::new();
         encode(&mut text, &metrics)?;
         // The collector usually runs as another user.

@@ -1,25 +1,33 @@
 //! A directory or a prefix in an S3 bucket, with the same four blocking operations. A write is atomic and durable.
 
 mod connector;
+mod listing;
 
-use super::store::Damage;
+use super::{name::Folder, store::Damage};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use object_store::{
-    Error, ObjectStore, ObjectStoreExt as _, RetryConfig, aws::AmazonS3Builder, path::Path as Key,
+    Error, ObjectStore, ObjectStoreExt as _, RetryConfig,
+    aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum},
+    path::Path as Key,
     prefix::PrefixStore,
 };
-use quorate_config::bucket_limits::RETRIES;
+use quorate_config::bucket_limits::{BODY_BYTES_MAX, REQUESTS_AT_ONCE, RETRIES};
 use quorate_node::{
     clock::Clock,
     storage::{durable, error::failed},
 };
 use std::{
+    env,
     fs::{self, File},
     io::{self, ErrorKind, Write as _},
     path::{Path, PathBuf},
-    sync::{Arc, mpsc},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    },
     thread,
 };
 use tokio::{
@@ -27,13 +35,29 @@ use tokio::{
     sync::oneshot,
 };
 
-/// A listing of a changing directory may skip a file, so it is repeated at most this often until it is stable.
-const LISTINGS_MAX: usize = 5;
+/// A listing of a changing place may skip an object, so it is repeated at most this often until it is stable.
+pub const LISTINGS_MAX: usize = 5;
+/// With this file, an operator confirms that a directory without a backup is the right one.
+const BEGIN: &str = "quorate-begin";
+/// The code of S3 for an object in an archive, such as Glacier.
+const ARCHIVED: &str = "InvalidObjectState";
+
+/// The cause of a [`Damage`] if the object is listed, but a lifecycle rule has moved it to an archive.
+#[derive(Debug, thiserror::Error)]
+#[error("the server answers {ARCHIVED}")]
+pub struct Archived;
 
 #[derive(Debug)]
 pub enum Place {
-    Directory(PathBuf),
+    Directory(Directory),
     Bucket(Bucket),
+}
+
+#[derive(Debug)]
+pub struct Directory {
+    root: PathBuf,
+    /// If so, an empty directory is probably a bare mount point, which would be lost with the machine.
+    had_backup: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -53,13 +77,24 @@ impl Place {
 
     pub fn at(location: &Path) -> Result<Self> {
         let url = location.to_str().unwrap_or_default();
-        let Some((scheme, rest)) = url.split_once("://") else { return Ok(Self::Directory(location.into())) };
+        let Some((scheme, rest)) = url.split_once("://") else {
+            return Ok(Self::Directory(Directory { root: location.into(), had_backup: false.into() }));
+        };
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_valid = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
         let invalid = || format!("{url} is invalid: expected s3://BUCKET/PREFIX or a directory");
         ensure!(scheme == "s3" && !name.is_empty() && name.chars().all(is_valid), invalid());
-        let store = AmazonS3Builder::from_env()
+        let mut builder = AmazonS3Builder::from_env();
+        // A bucket with Object Lock takes no upload without a checksum. The variable is that of Amazon's tools.
+        let is_optional = env::var("AWS_REQUEST_CHECKSUM_CALCULATION")
+            .is_ok_and(|when| when.eq_ignore_ascii_case("when_required"));
+        if !is_optional && builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_none() {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
+        let store = builder
             .with_bucket_name(name)
+            // Some servers lack it, and each call deletes a single object anyway.
+            .with_disable_bulk_delete(true)
             .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() })
             .with_http_connector(connector::Connector::new()?)
             .build()
@@ -72,11 +107,20 @@ impl Place {
         Ok(Self::Bucket(Bucket { url: url.trim_end_matches('/').to_owned(), store, runtime, _stop }))
     }
 
+    /// From now on, a directory without a backup is an error.
+    pub fn expect_backup(&self) {
+        if let Self::Directory(directory) = self {
+            directory.had_backup.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Fails if the place can never be written. A full one may still be pruned.
     pub fn prepare(&self) -> Result<()> {
         const PROBE: &str = "quorate-probe";
         match self {
-            Self::Directory(root) => Ok(create_directory(root).map_err(failed("create", root))?),
+            Self::Directory(Directory { root, .. }) => {
+                Ok(create_directory(root).map_err(failed("create", root))?)
+            }
             Self::Bucket(_) => match self.put(PROBE, Vec::new()).and_then(|()| self.delete(PROBE)) {
                 Err(error) if error.to_string().contains("AccessDenied") => Err(error),
                 _ => Ok(()),
@@ -87,7 +131,8 @@ impl Place {
     /// The names and sizes of the objects, at least in the wanted folders.
     pub fn list(&self, is_wanted: fn(&str) -> bool) -> Result<Vec<(String, u64)>> {
         match self {
-            Self::Directory(root) => {
+            Self::Directory(directory @ Directory { root, .. }) => {
+                directory.require_volume()?;
                 let mut found = Vec::new();
                 for _ in 0..LISTINGS_MAX {
                     let again = list_files(root, is_wanted).map_err(failed("read", root))?;
@@ -106,7 +151,7 @@ impl Place {
     /// `None` if the object does not exist.
     pub fn get(&self, name: &str) -> Result<Option<Bytes>> {
         match self {
-            Self::Directory(root) => {
+            Self::Directory(Directory { root, .. }) => {
                 let path = root.join(name);
                 match if_found(fs::read(&path)) {
                     // A bad sector must cost only this object.
@@ -120,21 +165,37 @@ impl Place {
                 .run("read", name, |store, key| async move {
                     match store.get(&key).await {
                         Err(Error::NotFound { .. }) => Ok(None),
+                        Ok(found) if found.meta.size > BODY_BYTES_MAX as u64 => Err(Error::Generic {
+                            store: "S3",
+                            source: format!("the object has more than {BODY_BYTES_MAX} bytes").into(),
+                        }),
                         found => found?.bytes().await.map(Some),
                     }
                 })
-                .map_err(|error| anyhow!("{error:#}. If only the object {name} stays unreadable, delete it")),
+                .map_err(|error| {
+                    if error.to_string().contains(ARCHIVED) {
+                        let advice = "to use it, restore it from the archive first";
+                        return anyhow!(Archived)
+                            .context(Damage(format!("{}/{name} is archived: {advice}", bucket.url)));
+                    }
+                    anyhow!("{error:#}. If only the object {name} stays unreadable, delete it")
+                }),
         }
     }
 
     pub fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
         match self {
-            Self::Directory(root) => match write_file(&root.join(name), &bytes) {
-                Err(error) => {
-                    bail!("cannot write to {}: {error}; check its space and permissions", root.display())
+            Self::Directory(directory @ Directory { root, .. }) => {
+                let path = root.join(name);
+                if !durable::parent(&path).is_dir() {
+                    directory.require_volume()?;
                 }
-                Ok(()) => Ok(()),
-            },
+                if let Err(error) = write_file(&path, &bytes) {
+                    bail!("cannot write to {}: {error}; check its space and permissions", root.display());
+                }
+                self.expect_backup();
+                Ok(())
+            }
             Self::Bucket(bucket) => bucket.run("write to", name, |store, key| async move {
                 store.put(&key, bytes.into()).await.map(drop)
             }),
@@ -144,7 +205,7 @@ impl Place {
     /// A missing object is no error.
     pub fn delete(&self, name: &str) -> Result<()> {
         match self {
-            Self::Directory(root) => {
+            Self::Directory(Directory { root, .. }) => {
                 let path = root.join(name);
                 Ok(if_found(fs::remove_file(&path)).map(drop).map_err(failed("delete", &path))?)
             }
@@ -155,6 +216,56 @@ impl Place {
                 }
             }),
         }
+    }
+
+    /// Removes a folder if it is empty. A bucket has no folders.
+    pub fn remove_folder(&self, name: &str) {
+        if let Self::Directory(Directory { root, .. }) = self {
+            let _ = fs::remove_dir(root.join(name));
+        }
+    }
+
+    /// Calls `request` for each item, and returns the results in order. A distant bucket gets several requests at a
+    /// time, because it could not keep up with one after the other.
+    pub fn for_each<I: Sync, T: Send>(
+        &self,
+        items: &[I],
+        request: impl Fn(&I) -> Result<T> + Sync,
+    ) -> Result<Vec<T>> {
+        let threads = if let Self::Bucket(_) = self { REQUESTS_AT_ONCE } else { 1 };
+        let request = &request;
+        thread::scope(|scope| {
+            let spawn = |share| {
+                let work = move || <[I]>::iter(share).map(request).collect::<Result<Vec<T>>>();
+                thread::Builder::new().spawn_scoped(scope, work)
+            };
+            let shares = items.chunks(items.len().div_ceil(threads).max(1));
+            let running =
+                shares.map(spawn).collect::<io::Result<Vec<_>>>().context("cannot start a thread")?;
+            let mut results = Vec::new();
+            for share in running {
+                results.extend(share.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+            }
+            Ok(results)
+        })
+    }
+}
+
+impl Directory {
+    fn require_volume(&self) -> Result<()> {
+        if !self.had_backup.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let root = &self.root;
+        let entries = if_found(fs::read_dir(root)).map_err(failed("read", root))?;
+        let mut names =
+            entries.into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        ensure!(
+            names.any(|name| name == BEGIN || Folder::parse(&name).is_some()),
+            "{0} no longer has the backup: mount its volume. To begin a new backup there, create the file {0}/{BEGIN}",
+            root.display()
+        );
+        Ok(())
     }
 }
 
@@ -213,7 +324,8 @@ impl Bucket {
     /// Omits the ID and the duration of the request, so that a lasting error is reported only once.
     fn failed(&self, doing: &str, error: &Error) -> anyhow::Error {
         let cause = quorate_node::client::root_cause(error);
-        let code = cause.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next());
+        let code = listing::element(&cause, "Code");
+        let message = listing::element(&cause, "Message").map(|text| format!(". The server says: {text}"));
         let next_step = match code.unwrap_or_default() {
             "NoSuchBucket" => "create the bucket, or correct its name",
             "AccessDenied" => {
@@ -222,12 +334,19 @@ impl Bucket {
             "ExpiredToken" | "InvalidToken" | "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
                 "renew AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and restart"
             }
+            _ if cause.contains("x-amz-checksum") && !cause.contains("Object Lock") => {
+                "if the server knows no checksums, set AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
+            }
             "RequestTimeTooSkewed" => "correct the clock of this machine",
             code if code.contains("Quota") || code.contains("Full") => "give the bucket more space",
+            _ if cause.contains("certificate") => {
+                "set AWS_CA_BUNDLE to a file with the server's CA certificates"
+            }
             _ => {
                 "check AWS_ENDPOINT_URL, AWS_REGION and the credentials, and that the server runs and has space"
             }
         };
-        anyhow!("cannot {doing} {}: {}; {next_step}", self.url, code.unwrap_or(cause.as_str()))
+        let text = format!("{}; {next_step}{}", code.unwrap_or(cause.as_str()), message.unwrap_or_default());
+        anyhow!("cannot {doing} {}: {}", self.url, text.replace(char::is_control, " "))
     }
 }

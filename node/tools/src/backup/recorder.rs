@@ -20,6 +20,13 @@ use std::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
+/// After this many confirmations without a change, a cluster counts as idle.
+const IDLE_AFTER: u32 = 60;
+/// The longest time that one object of an idle cluster covers. The verdict calls a backup late after twice this time.
+pub const IDLE_SPAN_MS: u64 = 15_000;
+/// Confirmations come once a second, so each object of an idle cluster gets one more than the previous one.
+const IDLE_GROWTH_MS: u64 = 500;
+
 #[derive(Debug, Default)]
 pub(super) struct Recorder {
     pub run: u64,
@@ -38,6 +45,10 @@ pub(super) struct Recorder {
     pub known: Unversioned,
     /// Whether the next sample may depend on the last one.
     pub has_chain: bool,
+    /// The number of confirmations since the last change or sample.
+    unchanged: u32,
+    /// The time that the last closed batch covers.
+    span_ms: u64,
 }
 
 #[derive(Debug, Default)]
@@ -66,6 +77,7 @@ impl Recorder {
         let change = (revision, digest(&rows));
         let bytes = self.push(HistoryRecord::Changes { revision, time: self.time.max(now), rows }, now).bytes;
         self.last = revision;
+        self.unchanged = 0;
         self.tip.change = Some(change);
         if bytes >= PIECE_BYTES {
             self.close();
@@ -76,6 +88,7 @@ impl Recorder {
     /// Notes that everything up to a moment is recorded.
     pub fn confirm(&mut self, moment: Confirmation, now: WallMs) {
         self.tip.confirmed = moment;
+        self.unchanged = self.unchanged.saturating_add(1);
         self.push(HistoryRecord::Current(moment), now).current = Some(moment.time);
     }
 
@@ -123,6 +136,7 @@ impl Recorder {
         if users.is_none() && leases.is_empty() && v2_rows.is_empty() {
             return;
         }
+        self.unchanged = 0;
         let previous = if has_chain { self.sampled.time } else { WallMs(0) };
         let time = self.stamp(at.time);
         let revision = at.revision;
@@ -153,6 +167,23 @@ impl Recorder {
             self.tip.confirmed.max(Confirmation { time: base.time, revision: base.revision });
     }
 
+    pub const fn is_idle(&self) -> bool {
+        self.unchanged >= IDLE_AFTER
+    }
+
+    /// Whether the open batch may collect more confirmations, which saves requests. The batches grow slowly, so that a
+    /// restore can tell from the last name how long a running backup may be silent.
+    pub fn may_wait(&self, now: WallMs) -> bool {
+        let age_ms = self.open.as_ref().and_then(|batch| now.0.checked_sub(batch.segment.from.0));
+        self.is_idle()
+            && self.closed.is_empty()
+            && age_ms.is_some_and(|age_ms| age_ms < IDLE_SPAN_MS)
+            && self
+                .open
+                .as_ref()
+                .is_some_and(|batch| self.time.0 - batch.segment.from.0 < self.span_ms + IDLE_GROWTH_MS)
+    }
+
     /// Ends the open batch, and returns the number of batches to store.
     pub fn close(&mut self) -> usize {
         if let Some(mut batch) = self.open.take() {
@@ -161,6 +192,7 @@ impl Recorder {
             let sampled = self.sampled.time;
             batch.segment = Segment { until, last, sampled, ..batch.segment };
             batch.body.tip = self.tip;
+            self.span_ms = until.0 - batch.segment.from.0;
             self.closed.push_back(Arc::new(batch));
             self.time.0 += 1;
         }

@@ -2,13 +2,14 @@
 //! An error about damage names the nearest earlier restore point that can be read.
 
 use super::{
+    earlier,
     history::{History, lost_sample},
     moment::{Moment, Point, show_time},
     name::Segment,
     source::{Reader, Source},
     store::{Damage, Store, damage_of},
 };
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use quorate_core::{
     cluster::backup::{self, Owner},
     types::{Revision, WallMs},
@@ -35,7 +36,28 @@ pub fn select(
     moment: Moment,
     owner: Option<Owner>,
 ) -> Result<Source> {
-    ensure!(!histories.is_empty(), store.no_backup());
+    select_for(Need::Everything, store, histories, moment, owner)
+}
+
+/// The part of a moment that the caller reads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Need {
+    Everything,
+    /// Users, alarms and v2 keys can change within one revision, but v3 keys cannot.
+    Keys,
+}
+
+/// As [`select`]. A moment is ambiguous only if its versions differ in what the caller needs.
+pub fn select_for(
+    need: Need,
+    store: &Arc<Store>,
+    histories: &[History],
+    moment: Moment,
+    owner: Option<Owner>,
+) -> Result<Source> {
+    if histories.is_empty() {
+        return earlier::select(store, moment)?.with_context(|| store.no_backup());
+    }
     let mut readers: Vec<_> = histories
         .iter()
         .rev()
@@ -51,11 +73,32 @@ pub fn select(
                 .any(|branch| (branch.lineage.id, branch.began) == (Some(folder.lineage), folder.began))
         });
     }
+    // The folders before and after a switch between etcd and Quorate have one history, and overlap.
+    for (later, before) in all.iter().zip(&all[1..]) {
+        let has_begun =
+            |revision| later.history.snapshots.iter().any(|found| found.base.revision <= revision);
+        let unwanted = match moment {
+            Moment::Newest if readers.iter().any(|reader| reader.history.folder == later.history.folder) => {
+                before
+            }
+            Moment::Revision(revision) if has_begun(revision) => before,
+            Moment::Revision(_) if before.contains(moment) => later,
+            _ => continue,
+        };
+        if store.is_switch(&before.history, &later.history)? {
+            readers.retain(|reader| reader.history.folder != unwanted.history.folder);
+        }
+    }
     let mut choices = Vec::new();
     let mut problems = Vec::new();
     for reader in &readers {
         match damage_of(reader.choices(moment))? {
-            Ok(found) => {
+            Ok(mut found) => {
+                if need == Need::Keys {
+                    // Versions that cannot be opened go last, so that one of the others stays.
+                    found.sort_by_key(|(content, revision)| (*revision, content.base.first() > *revision));
+                    found.dedup_by_key(|(_, revision)| *revision);
+                }
                 choices.extend(found.into_iter().map(|(content, revision)| (reader, content, revision)))
             }
             Err(damage) => problems.push((reader, damage)),
@@ -76,6 +119,10 @@ pub fn select(
     let mut lines = Vec::from_iter((!choices.is_empty()).then(|| ambiguous(&choices)));
     for (reader, damage) in problems {
         lines.push(format!("{damage}. {}", advice(&all, reader, moment)?));
+    }
+    if lines.is_empty() && moment != Moment::Newest {
+        let missing = || missing(store, moment, histories);
+        return earlier::select(store, moment).with_context(missing)?.with_context(missing);
     }
     bail!(if lines.is_empty() { missing(store, moment, histories) } else { lines.join("\n") })
 }
@@ -211,10 +258,7 @@ impl Reader {
     fn open(&self, content: &Content, revision: Revision) -> Result<Source> {
         let Content { base: wanted, run } = *content;
         let mut snapshots = self.history.snapshots.clone();
-        snapshots.retain(|found| {
-            (run.is_some() || found.base == wanted)
-                && (found.base.first()..=self.history.reach(found).0).contains(&revision)
-        });
+        snapshots.retain(|found| (found.base.first()..=self.history.reach(found).0).contains(&revision));
         // Only a snapshot has the users of etcd.
         let is_etcd = self.store.origin(&self.history)?.identity.is_etcd;
         snapshots.sort_by_key(|found| {
@@ -356,8 +400,12 @@ fn ambiguous(choices: &[(&Reader, Content, Revision)]) -> String {
 }
 
 fn spans(history: &History) -> String {
-    let mut spans: Vec<_> =
-        history.snapshots.iter().map(|snapshot| (snapshot.base, history.reach(snapshot))).collect();
+    let mut spans: Vec<_> = history
+        .snapshots
+        .iter()
+        .filter(|snapshot| history.has_all_parts(snapshot))
+        .map(|snapshot| (snapshot.base, history.reach(snapshot)))
+        .collect();
     spans.dedup_by_key(|(_, (last, _))| *last);
     let describe = |(base, (last, end)): (Base, _)| {
         format!("revisions {} to {last} ({} to {})", base.first(), show_time(base.time), show_time(end))

@@ -39,8 +39,6 @@ pub(super) struct Session<'a> {
     /// The newest snapshot that the changes continue. Without one, they wait in memory, because the newest moment of
     /// the backup must stay restorable.
     pub snapshot: Cell<Option<Snapshot>>,
-    /// The start of the session on both clocks.
-    pub began: (WallMs, Instant),
     /// The changes of other runs up to this time were compared with the cluster.
     pub compared: Cell<WallMs>,
     /// Another run has saved a change that the cluster lacks, so nothing may be pruned.
@@ -117,7 +115,9 @@ impl Session<'_> {
     async fn flush_regularly(&self) -> Result<Infallible> {
         loop {
             let next = Instant::now() + self.backup.options.sync_interval.clamp(POLL, CHECK_INTERVAL);
-            self.flush().await;
+            if self.backup.is_stopping.get() || !self.recorder.borrow().may_wait(Clock.now().wall) {
+                self.flush().await;
+            }
             sleep_until(next).await;
         }
     }

@@ -119,7 +119,7 @@ impl Session<'_> {
         futures::future::join_all(uploads).await.into_iter().collect::<Result<()>>()?;
         received.map_err(save::flatten_status)?;
         self.revision().await?;
-        cluster::warn_of_missing_content(backup.client, &self.member).await;
+        cluster::warn_of_late_users(backup.client, &self.member).await;
         Ok(Body { data: rest.freeze(), tip: self.recorder.borrow().tip, ..Body::default() })
     }
 }

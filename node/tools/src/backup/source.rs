@@ -1,17 +1,21 @@
 //! Reads a cluster's state at one point in time, from a snapshot file or from a backup.
 
 use super::{
+    earlier,
     history::History,
-    moment::Point,
+    moment::{Moment, Point},
     name::Snapshot,
+    place::Place,
     recorder::digest,
+    selection::{self, Need},
     store::{Damage, Store, damage_of},
     stored_snapshot::StoredSnapshot,
 };
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use quorate_core::{
     cluster::{backup::Branch, lineage::Fork},
+    kv::mvcc::KeyValueRef,
     types::{LeaseId, Revision, WallMs},
 };
 use quorate_etcd::{Base, Database, Destination, EtcdState, HistoryRecord, ImportedKeys, Sample};
@@ -53,6 +57,7 @@ pub struct Source {
 enum Data {
     File(Database<DatabaseFile>),
     Backup(Box<(Database<StoredSnapshot>, Reader, Base)>),
+    Earlier(Box<(Database<DatabaseFile>, earlier::Changes)>),
 }
 
 /// The result of a restore.
@@ -73,7 +78,7 @@ pub(super) struct Reader {
 }
 
 /// The end of a replay.
-pub(super) struct Reached {
+pub struct Reached {
     pub revision: Revision,
     pub time: WallMs,
     /// Why the wanted revision was not reached.
@@ -224,6 +229,46 @@ impl Source {
         }
     }
 
+    /// Opens a snapshot file, or a moment of a backup, for a command. `work_dir` is for temporary files.
+    pub fn open(
+        need: Need,
+        location: &Path,
+        at: Option<Moment>,
+        key_file: Option<&Path>,
+        work_dir: &Path,
+        skip_hash_check: bool,
+    ) -> Result<Self> {
+        if Place::is_at(location) {
+            let store = Store::open(location, key_file, work_dir)?;
+            // The default flags describe many clusters, so they must not choose among branches.
+            return selection::select_for(
+                need,
+                &store,
+                &store.histories()?,
+                at.unwrap_or(Moment::Newest),
+                None,
+            );
+        }
+        ensure!(
+            at.is_none(),
+            "--at needs a directory of `quorate backup`, but {} is a file",
+            location.display()
+        );
+        Self::file(location, skip_hash_check)
+    }
+
+    pub(super) fn earlier(
+        database: Database<DatabaseFile>,
+        state: EtcdState,
+        changes: earlier::Changes,
+        point: Point,
+    ) -> Self {
+        Self {
+            point: Some(point),
+            ..Self::new(Data::Earlier(Box::new((database, changes))), state, point.revision)
+        }
+    }
+
     /// Opens a snapshot file.
     ///
     /// # Errors
@@ -241,7 +286,7 @@ impl Source {
         Ok(Self::new(Data::File(database), state, newest))
     }
 
-    /// Checks all needed objects first, so that a restore can still choose another snapshot. `content` is that of the
+    /// Checks all needed objects first, so that a restore can still choose another snapshot. `content` is that of a
     /// snapshot, or of a sample of `run`.
     pub(super) fn backup(
         reader: &Reader,
@@ -257,6 +302,16 @@ impl Source {
         let mut users = Bytes::new();
         let mut sampled = snapshot.base.time;
         let mut status = snapshot.base.status;
+        // Without saved changes, as between two runs of `--once`, only the next snapshot has the keys of a revision.
+        let other =
+            reader.history.snapshots.iter().find(|other| other.base == *content && **other != snapshot);
+        if let Some(&other) = other.filter(|_| run.is_none()) {
+            reader.store.check_snapshot(reader.history.folder, other)?;
+            let compact_revision = state.compact_revision;
+            state = EtcdState::read(&reader.database(other)?)?;
+            state.compact_revision = compact_revision;
+            (sampled, status) = (content.time, content.status);
+        }
         if let Some(run) = run {
             reader.samples(content.time..=content.time, |of, mut sample| {
                 if of == run {
@@ -296,11 +351,46 @@ impl Source {
     pub fn bytes(&self) -> u64 {
         match &self.data {
             Data::File(database) => database.used_bytes(),
+            Data::Earlier(earlier) => earlier.0.used_bytes(),
             Data::Backup(backup) => {
                 let (database, reader, base) = &**backup;
                 database.used_bytes() + reader.history.bytes_after(base.time)
             }
         }
+    }
+
+    /// Visits the rows of each revision after the snapshot. Returns the time of the restored revision, if it is known.
+    fn replay(&self, visit: impl FnMut(&[(Bytes, Bytes)]) -> Result<()>) -> Result<Option<WallMs>> {
+        let (base, reached) = match &self.data {
+            Data::File(_) => return Ok(None),
+            Data::Backup(backup) => (backup.2, backup.1.replay(&backup.2, self.newest, visit)?),
+            Data::Earlier(earlier) => (earlier.1.base, earlier.1.replay(self.newest, visit)?),
+        };
+        reached.damage.map_or(Ok(()), Err)?;
+        Ok((base.revision <= self.newest).then_some(reached.time))
+    }
+
+    /// Visits all changes of keys up to the restored revision, oldest first. A deletion has no create revision.
+    pub fn changes(&self, mut visit: impl FnMut(KeyValueRef<'_>) -> Result<()>) -> Result<()> {
+        let mut take = |id: &[u8], row: &[u8]| {
+            let revision =
+                id.first_chunk().copied().map(i64::from_be_bytes).context("a revision is malformed")?;
+            // An empty row only keeps the revision of a restore.
+            if revision > self.newest.0 || row.is_empty() {
+                return Ok(());
+            }
+            visit(
+                KeyValueRef::decode(row)
+                    .with_context(|| format!("a key of revision {revision} is malformed"))?,
+            )
+        };
+        let mut from_file = |id: &[u8], row: &[u8]| take(id, row).map_err(|error| format!("{error:#}"));
+        match &self.data {
+            Data::File(database) => database.changes(&mut from_file)?,
+            Data::Backup(backup) => backup.0.changes(&mut from_file)?,
+            Data::Earlier(earlier) => earlier.0.changes(&mut from_file)?,
+        }
+        self.replay(|rows| rows.iter().try_for_each(|(id, row)| take(id, row))).map(drop)
     }
 
     /// Writes the state and the log of a new member. `progress` is called with the bytes of rows written so
@@ -315,30 +405,36 @@ impl Source {
         to: &Destination,
         progress: &dyn Fn(u64),
     ) -> Result<RestoredFrom> {
+        self.state.require_known_release().map_err(anyhow::Error::msg)?;
         let mut import = Import::begin(directory, &self.state, to, self.newest)?;
-        let mut time = None;
-        let mut unknown_ttls = 0;
-        match self.data {
-            Data::File(database) => import.take_all(&database, progress)?,
+        match &self.data {
+            Data::File(database) => import.take_all(database, progress)?,
+            Data::Backup(backup) => import.take_all(&backup.0, progress)?,
+            Data::Earlier(earlier) => import.take_all(&earlier.0, progress)?,
+        }
+        let time = self.replay(|rows| {
+            progress(import.written_bytes());
+            Ok(rows.iter().try_for_each(|(key, value)| import.take(key, value))?)
+        })?;
+        let leases = import.new_leases();
+        let ttls = match &self.data {
+            // These leases are missing in the file itself.
+            Data::File(_) => None,
             Data::Backup(backup) => {
-                let (database, reader, base) = *backup;
-                import.take_all(&database, progress)?;
-                let reached = reader.replay(&base, self.newest, |rows| {
-                    progress(import.written_bytes());
-                    Ok(rows.iter().try_for_each(|(key, value)| import.take(key, value))?)
-                })?;
-                reached.damage.map_or(Ok(()), Err)?;
-                time = (base.revision <= self.newest).then_some(reached.time);
-                let leases = import.new_leases();
-                let ttls = reader.ttls(
-                    self.point.map_or(base.time, |point| point.snapshot),
-                    reached.time,
-                    &leases,
-                )?;
-                for lease in leases {
-                    unknown_ttls += u64::from(!ttls.contains_key(&lease));
-                    self.state.grant(lease, ttls.get(&lease).copied().unwrap_or(ENDED_LEASE_TTL_S));
-                }
+                let (database, reader, base) = &**backup;
+                let sampled = self.point.map_or(base.time, |point| point.snapshot);
+                let mut ttls =
+                    if leases.is_empty() { BTreeMap::new() } else { EtcdState::read(database)?.leases() };
+                ttls.extend(reader.ttls(sampled, time.unwrap_or(base.time), &leases)?);
+                Some(ttls)
+            }
+            Data::Earlier(earlier) => Some(earlier.1.ttls.clone()),
+        };
+        let mut unknown_ttls = 0;
+        if let Some(ttls) = ttls {
+            for lease in leases {
+                unknown_ttls += u64::from(!ttls.contains_key(&lease));
+                self.state.grant(lease, ttls.get(&lease).copied().unwrap_or(ENDED_LEASE_TTL_S));
             }
         }
         Ok(RestoredFrom { keys: import.finish(log, &self.state, to)?, time, unknown_ttls })

@@ -6,7 +6,7 @@ use super::{
     history::History,
     keys::Keys,
     name::{Folder, Name, Segment, Snapshot},
-    place::Place,
+    place::{Archived, LISTINGS_MAX, Place},
 };
 use anyhow::{Error, Result, bail};
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 const FORMAT: u8 = 1;
@@ -39,6 +39,8 @@ pub struct Store {
     /// For temporary files.
     pub work_dir: PathBuf,
     pub(super) keys: Mutex<Keys>,
+    /// The origin of each folder, with the object that has it. Objects never change.
+    origins: Mutex<BTreeMap<Folder, (Name, Origin)>>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -47,6 +49,9 @@ pub struct Origin {
     pub owners: Vec<Owner>,
     /// The id of the data key, if the body is encrypted.
     pub key: Option<u64>,
+    /// The newest object is in an archive, so only the lineage is known.
+    #[serde(skip)]
+    pub is_archived: bool,
 }
 
 /// The state from which the next session continues.
@@ -96,6 +101,7 @@ impl Store {
             key_file: key_file.map(Into::into),
             work_dir: work_dir.into(),
             keys: Mutex::default(),
+            origins: Mutex::default(),
         }))
     }
 
@@ -109,6 +115,30 @@ impl Store {
 
     /// All folders, oldest first.
     pub fn folders(&self) -> Result<Vec<History>> {
+        // The pages of a listing are from different times. A merge between two of them hides both its result and its
+        // sources, so only a hole that the next listing has, too, is real.
+        let mut holes = Vec::new();
+        let mut folders = Vec::new();
+        for _ in 0..LISTINGS_MAX {
+            folders = self.list()?;
+            let flawed = folders.iter().filter(|history| history.written().0 > 0);
+            let found = Vec::from_iter(
+                flawed
+                    .map(|history| (history.holes(), history.is_whole()))
+                    .filter(|(holes, is_whole)| !holes.is_empty() || !is_whole),
+            );
+            if found.is_empty() || std::mem::replace(&mut holes, found) == holes {
+                break;
+            }
+        }
+        if !folders.is_empty() {
+            self.place.expect_backup();
+        }
+        self.note_keys(&folders);
+        Ok(folders)
+    }
+
+    fn list(&self) -> Result<Vec<History>> {
         let mut folders = BTreeMap::<_, Vec<_>>::new();
         for (path, bytes) in self.place.list(|folder| Folder::parse(folder).is_some())? {
             if let Some((folder, name)) =
@@ -117,10 +147,7 @@ impl Store {
                 folders.entry(folder).or_default().push((name, bytes));
             }
         }
-        let folders: Vec<_> =
-            folders.into_iter().map(|(folder, objects)| History::new(folder, objects)).collect();
-        self.note_keys(&folders);
-        Ok(folders)
+        Ok(folders.into_iter().map(|(folder, objects)| History::new(folder, objects)).collect())
     }
 
     /// The folders that have data.
@@ -138,19 +165,34 @@ impl Store {
 
     /// From the newest intact object. It needs no key.
     pub fn origin(&self, history: &History) -> Result<Origin> {
+        let origins = || self.origins.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unknown = Origin::default();
+        unknown.identity.lineage.id = Some(history.folder.lineage);
         // A server may answer bit rot with an error. One such object must not block the whole place.
         let mut failed = None;
         for (_, name) in history.newest_first() {
-            match damage_of(self.get::<(Origin, Bytes)>(history.folder, name)) {
-                Ok(Ok((origin, _))) => return Ok(origin),
-                Ok(Err(_)) => {}
+            if let Some((_, origin)) = origins().get(&history.folder).filter(|(known, _)| *known == name) {
+                return Ok(origin.clone());
+            }
+            match self.get::<(Origin, Bytes)>(history.folder, name) {
+                Ok((origin, _)) => {
+                    origins().insert(history.folder, (name, origin.clone()));
+                    return Ok(origin);
+                }
+                // Lifecycle rules go by age, so the older objects are archived, too.
+                Err(error) if error.is::<Archived>() => return Ok(Origin { is_archived: true, ..unknown }),
+                Err(error) if error.is::<Damage>() => {}
                 Err(error) => failed.replace(error).map_or(Ok(()), Err)?,
             }
         }
-        failed.map_or(Ok(()), Err)?;
-        let mut unknown = Origin::default();
-        unknown.identity.lineage.id = Some(history.folder.lineage);
-        Ok(unknown)
+        failed.map_or(Ok(unknown), Err)
+    }
+
+    /// Whether `later` has continued `earlier` after a switch between etcd and Quorate.
+    pub fn is_switch(&self, earlier: &History, later: &History) -> Result<bool> {
+        Ok(earlier.written().0 <= later.folder.began
+            && later.snapshots.first().is_some_and(|first| earlier.last() <= first.base.revision)
+            && self.origin(later)?.identity.may_have_switched_from(&self.origin(earlier)?.identity))
     }
 
     /// From the newest readable object.
@@ -183,7 +225,17 @@ impl Store {
             history.folder == last.folder
                 || written > last.folder.began.max(last.written().0.saturating_sub(IN_USE_MS))
         };
-        histories.iter().rev().filter(counts).map(|history| self.branch(history)).collect()
+        let mut branches: Vec<Branch> = Vec::new();
+        for history in histories.iter().rev().filter(counts) {
+            let mut branch = self.branch(history)?;
+            if branch.owners.is_empty() && self.origin(history)?.is_archived {
+                // A folder that was idle for long enough to be archived is no rival of the folders after it.
+                let later = branches.iter().filter(|later| branch.written <= later.began);
+                branch.owners = later.flat_map(|later| later.owners.clone()).collect();
+            }
+            branches.push(branch);
+        }
+        Ok(branches)
     }
 
     fn damaged(&self, folder: Folder, name: Name) -> Error {
@@ -213,6 +265,10 @@ impl Store {
 
     pub fn delete(&self, writer: &Writer, name: Name) -> Result<()> {
         self.place.delete(&format!("{}/{name}", writer.folder))
+    }
+
+    pub fn delete_all(&self, folder: Folder, names: &[Name]) -> Result<()> {
+        self.place.for_each(names, |name| self.place.delete(&format!("{folder}/{name}"))).map(drop)
     }
 
     pub fn write(&self, Writer { folder, origin }: &Writer, name: Name, body: &Body) -> Result<()> {

@@ -1,14 +1,17 @@
 use super::{
     history::History,
-    name::{Folder, Name, Snapshot},
+    name::{Folder, Name, Segment, Snapshot},
     recorder::Recorder,
     source::Reader,
     store::{Body, Store, Tip, Writer},
     upkeep,
 };
-use quorate_core::types::{Revision, WallMs};
-use quorate_etcd::Base;
-use std::{fs, ops::RangeInclusive, sync::Arc};
+use quorate_core::{
+    cluster::lineage::Fork,
+    types::{ClusterId, LineageId, Revision, WallMs},
+};
+use quorate_etcd::{Base, Confirmation};
+use std::{fs, ops::RangeInclusive, sync::Arc, time::Duration};
 use tempfile::TempDir;
 
 fn open() -> (TempDir, Arc<Store>) {
@@ -171,4 +174,68 @@ fn an_older_folder_is_a_branch_while_it_is_written() {
     };
     let count = |last| store.branches(&[history(0, last), history(2, 20)]).unwrap().len();
     assert_eq!([2, 3, 19, 30].map(count), [1, 1, 2, 2]);
+}
+
+#[test]
+fn a_jump_of_the_clock_does_not_move_the_retention() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    let day = |number: u64| WallMs(number * 86_400_000);
+    let cutoff = |days: &[u64], now| {
+        let daily =
+            |number: &u64| Snapshot { base: Base { time: day(*number), ..Base::default() }, ..snapshot(2) };
+        let history =
+            History::new(Folder::default(), days.iter().map(|day| (Name::Snapshot(daily(day)), 0)).collect());
+        upkeep::cutoff(&history, day(now), 3 * DAY, DAY)
+    };
+    assert_eq!(cutoff(&[1, 2, 3, 4, 5, 6], 7), day(3));
+    assert_eq!(cutoff(&[1, 2, 3, 4, 5, 6], 99), day(3));
+    assert_eq!(cutoff(&[1, 2, 3, 4, 5, 6, 50], 99), day(4), "a second jump counts as one interval");
+    assert_eq!(cutoff(&[1, 2, 3, 4, 5, 6, 99], 7), day(3), "the clock is right again");
+    assert_eq!(cutoff(&[5, 6], 99), WallMs(0));
+}
+
+#[test]
+fn only_the_ended_folder_of_an_own_ancestor_is_deleted() {
+    let is_deleted = |owner, parent, began| {
+        let (_root, store) = open();
+        let mut old = Writer::default();
+        old.origin.owners = vec![ClusterId(1)];
+        store.write(&old, Name::Snapshot(snapshot(2)), &Body::default()).unwrap();
+        let mut new =
+            Writer { folder: Folder { began: time_of(began).0, lineage: LineageId(7) }, ..Writer::default() };
+        new.origin.owners = vec![ClusterId(owner)];
+        new.origin.identity.lineage.forks =
+            vec![Fork { parent: Some(LineageId(parent)), revision: Revision(2), log: None }];
+        store.write(&new, Name::Snapshot(snapshot(3)), &Body::default()).unwrap();
+        upkeep::delete_if_replaced(&store, &new, &store.history(new.folder).unwrap(), &list(&store)).unwrap();
+        list(&store).objects.is_empty()
+    };
+    assert!(is_deleted(1, 0, 2));
+    assert_eq!([is_deleted(2, 0, 2), is_deleted(1, 9, 2), is_deleted(1, 0, 1)], [false; 3]);
+}
+
+#[test]
+fn an_idle_cluster_writes_seldom_and_a_change_at_once() {
+    let mut recorder = Recorder::new(Revision(1), WallMs(0), Tip::default());
+    let mut written: Vec<Segment> = Vec::new();
+    for now in (1..=1_000).map(|second| WallMs(second * 1_000)) {
+        recorder.confirm(Confirmation { time: now, revision: Revision(1) }, now);
+        if !recorder.may_wait(now) {
+            recorder.close();
+            written.push(recorder.oldest().unwrap().segment);
+            recorder.stored();
+        }
+    }
+    assert!(written.iter().filter(|segment| segment.until.0 > 400_000).count() <= 40);
+    for pair in written.windows(2) {
+        let announced_ms = pair[0].until.0 - pair[0].from.0 + 2_000;
+        assert!(
+            pair[1].until.0 - pair[0].until.0 <= announced_ms,
+            "a restore would miss this backup: {pair:?}"
+        );
+    }
+    let now = WallMs(1_000_500);
+    assert!(recorder.may_wait(now));
+    recorder.record(Revision(2), Vec::new(), now).unwrap();
+    assert!(!recorder.may_wait(now));
 }

@@ -20,6 +20,7 @@ use std::{cmp::Reverse, collections::BTreeSet, convert::Infallible, sync::Arc, t
 use tokio::time::{Instant, sleep};
 
 const INTERVAL: Duration = Duration::from_secs(15);
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 /// Unfinished snapshots that stay: an old and a new leader may both be writing one.
@@ -37,7 +38,7 @@ impl Session<'_> {
             if now == seen && Instant::now() < next {
                 continue;
             }
-            next = Instant::now() + INTERVAL;
+            next = Instant::now() + if self.recorder.borrow().is_idle() { IDLE_INTERVAL } else { INTERVAL };
             seen = now;
             let checked = match self.upkeep().await {
                 Ok(Some(own)) => Box::pin(self.check_folder(&own)).await,
@@ -82,14 +83,6 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// The start of the retention. A clock that jumps during the session moves it by at most an hour.
-    fn cutoff(&self, now: WallMs) -> WallMs {
-        let (wall, instant) = self.began;
-        let latest = wall.0 + instant.elapsed().as_secs() * 1_000 + HOUR_MS;
-        let retention = u64::try_from(self.backup.options.retention.as_millis()).unwrap_or(u64::MAX);
-        WallMs(now.0.min(latest).saturating_sub(retention))
-    }
-
     /// Returns the listing of the folder, or `None` if the cluster has a successor.
     pub(super) async fn upkeep(&self) -> Result<Option<History>> {
         let options = self.backup.options;
@@ -98,7 +91,7 @@ impl Session<'_> {
         let now = Clock.now().wall;
         let owner = options.owner;
         let verifies = !options.verify_interval.is_zero();
-        let cutoff = self.cutoff(now);
+        let (retention, base_interval) = (options.retention, options.base_interval);
         let has_rival = self.has_rival.get();
         let listed = self.backup.with_store(move |store| {
             let (own, mut others): (Vec<_>, Vec<_>) =
@@ -114,10 +107,17 @@ impl Session<'_> {
             let mut own = own.into_iter().next().unwrap_or_default();
             // On a full disk, the deletions must still run.
             let keys = store.store_keys(&writer);
+            let cutoff = cutoff(&own, now, retention, base_interval);
             let expired = if has_rival { Vec::new() } else { expired(&own, cutoff, verifies, now) };
-            expired.iter().try_for_each(|name| store.delete(&writer, *name))?;
+            // A snapshot must not outlast its parts.
+            for names in expired.chunk_by(|one, next| is_snapshot(one) == is_snapshot(next)) {
+                store.delete_all(writer.folder, names)?;
+            }
             if !expired.is_empty() {
                 own = store.history(writer.folder)?;
+            }
+            if !has_rival && stands_alone(&own, cutoff, verifies) {
+                others.iter().try_for_each(|other| delete_if_replaced(store, &writer, &own, other))?;
             }
             let is_whole = merge(store, &writer, &own, now)? && own.is_whole();
             let late = branches.iter().filter(|other| other.belongs_to(owner) && other.written > writer.folder.began);
@@ -141,6 +141,59 @@ impl Session<'_> {
         }
         Ok(Some(own))
     }
+}
+
+/// The start of the retention. A clock may be wrong, so time counts only as far as the times in the backup confirm it:
+/// the longest pause between them counts as nothing, and each other one as at most the interval of snapshots.
+pub(super) fn cutoff(history: &History, now: WallMs, retention: Duration, base_interval: Duration) -> WallMs {
+    let segments = history.changes.iter().flat_map(|segment| [segment.from, segment.until]);
+    let times: BTreeSet<_> =
+        segments.chain(history.snapshots.iter().map(|snapshot| snapshot.base.time)).collect();
+    let pause_max = base_interval.max(Duration::from_millis(HOUR_MS));
+    let (mut reached, mut passed, mut longest) = (now, Duration::ZERO, Duration::ZERO);
+    for time in times.range(..now).rev() {
+        if passed - longest >= retention {
+            break;
+        }
+        let pause = Duration::from_millis(reached.0 - time.0).min(pause_max);
+        (reached, passed, longest) = (*time, passed + pause, longest.max(pause));
+    }
+    if passed - longest >= retention { reached } else { WallMs(0) }
+}
+
+/// Whether a history restores all times since `cutoff` without an earlier folder.
+fn stands_alone(history: &History, cutoff: WallMs, verifies: bool) -> bool {
+    history.is_whole()
+        && history.snapshots.iter().any(|snapshot| snapshot.base.time <= cutoff)
+        && history.snapshots.iter().any(|snapshot| !verifies || history.verified(snapshot).is_some())
+}
+
+/// Deletes the folder of an ancestor that had ended before `own` began. A drill has other owners, so it deletes nothing.
+/// An archived folder names no owner and no program, so it stays.
+pub(super) fn delete_if_replaced(
+    store: &Store,
+    writer: &Writer,
+    own: &History,
+    other: &History,
+) -> Result<()> {
+    let (origin, earlier) = (&writer.origin, store.origin(other)?);
+    let has_same_owner = earlier.owners.iter().any(|owner| origin.owners.contains(owner))
+        || earlier.owners.is_empty() && origin.owners.is_empty();
+    let is_ancestor = has_same_owner && origin.identity.lineage.fork_from(other.folder.lineage).is_some();
+    let has_ended = other.written().0 <= writer.folder.began;
+    if earlier.is_archived || !has_ended || !is_ancestor && !store.is_switch(other, own)? {
+        return Ok(());
+    }
+    // The newest object goes last, because it names the owners for the next attempt.
+    let newest = Vec::from_iter(other.newest_first().first().map(|(_, name)| *name));
+    store.delete_all(other.folder, &Vec::from_iter(other.names().filter(|name| !newest.contains(name))))?;
+    store.delete_all(other.folder, &newest)?;
+    store.place.remove_folder(&other.folder.to_string());
+    Ok(())
+}
+
+const fn is_snapshot(name: &Name) -> bool {
+    matches!(name, Name::Snapshot(_))
 }
 
 /// The objects that no restore of a time since `cutoff` needs, snapshots first. The newest verified snapshot stays.
@@ -180,7 +233,7 @@ pub(super) fn expired(history: &History, cutoff: WallMs, verifies: bool, now: Wa
         Name::Key { .. } => false,
     };
     let mut expired: Vec<Name> = history.names().filter(is_expired).collect();
-    expired.sort_by_key(|name| !matches!(name, Name::Snapshot(_)));
+    expired.sort_by_key(|name| !is_snapshot(name));
     expired
 }
 
@@ -241,21 +294,20 @@ pub(super) fn merge(store: &Store, writer: &Writer, history: &History, now: Wall
 }
 
 fn replace(store: &Store, writer: &Writer, merged: Segment, sources: &[Segment]) -> Result<()> {
-    let (mut body, mut until): (Body, _) =
-        (store.read(writer.folder, Name::Segment(sources[0]))?, sources[0].until);
-    for source in sources {
-        if source.until > until {
-            let next = store.read(writer.folder, Name::Segment(*source))?;
-            body.records.extend(next.records);
-            body.tip = next.tip;
-            until = source.until;
-        }
+    let mut needed = sources.to_vec();
+    needed.dedup_by(|next, previous| next.until <= previous.until);
+    let mut bodies = store
+        .place
+        .for_each(&needed, |source| store.read(writer.folder, Name::Segment(*source)))?
+        .into_iter();
+    let mut body: Body = bodies.next().unwrap_or_default();
+    for next in bodies {
+        body.records.extend(next.records);
+        body.tip = next.tip;
     }
     if merged != sources[0] {
         store.write(writer, Name::Segment(merged), &body)?;
     }
-    sources
-        .iter()
-        .filter(|source| **source != merged)
-        .try_for_each(|source| store.delete(writer, Name::Segment(*source)))
+    let replaced = sources.iter().filter(|source| **source != merged).copied().map(Name::Segment);
+    store.delete_all(writer.folder, &Vec::from_iter(replaced))
 }

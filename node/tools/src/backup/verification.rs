@@ -91,6 +91,8 @@ impl Backup<'_> {
                 expected = present;
             }
         }
+        self.progress.borrow_mut().is_verifying = true;
+        self.publish();
         let tried = self.with_store(move |store| {
             // An older snapshot must not hide damage of this one.
             let source =
@@ -103,6 +105,7 @@ impl Backup<'_> {
             tried
         });
         let tried = tried.await;
+        self.progress.borrow_mut().is_verifying = false;
         // A new snapshot replaces a wrong or damaged one. If the next trial fails, too, the cause is elsewhere.
         let has_failed = std::mem::replace(&mut self.progress.borrow_mut().has_failed_trial, tried.is_err());
         self.progress.borrow_mut().is_wrong |= tried.is_err() && !has_failed;

@@ -5,6 +5,7 @@ use super::{Channel, Client};
 use crate::failure::{BAD_CONNECTION, FAILED, Failure};
 use futures::future::join_all;
 use prost::Message;
+use quorate_client::transport::NO_LEADER;
 use quorate_node::client::{IS_LEARNER, cause};
 use quorate_web::proto::health::{HealthCheckRequest, health_client::HealthClient};
 use std::{cell::Cell, error::Error as _, time::Duration};
@@ -18,7 +19,6 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 pub const TIMED_OUT: &str = "context deadline exceeded";
 /// Time for which a command with several endpoints looks for one with a leader.
 const ELECTION_WAIT: Duration = Duration::from_millis(2_500);
-const NO_LEADER: &str = "etcdserver: no leader";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Effect {

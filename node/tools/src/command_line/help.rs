@@ -49,7 +49,10 @@ put /app/colour blue
 put /app/settings < settings.json
 queue push mail letter-17
 queue pop mail -- ./send.sh
+queue work mail --max-attempts 3 -- ./send.sh
 queue list mail
+queue retry mail --all
+queue delete mail --all
 queue condition mail --jobs 10
 recover /var/lib/quorate
 role add app
@@ -64,6 +67,7 @@ service watch web
 shadow /var/lib/etcd --listen 127.0.0.1:2390
 snapshot save backup.db
 snapshot restore backup.db --data-dir /var/lib/quorate
+snapshot restore-prefix /var/backups/quorate /team/ --at 1200 --write
 snapshot status backup.db -w table
 snapshot hashkv backup.db
 status --endpoints 10.0.0.1:2379

@@ -7,18 +7,20 @@ use super::{
     perf,
 };
 use crate::{
-    client::Connection,
+    client::{Connection, requests::only},
     failure::{Failure, INTERRUPTED},
     output::{Outcome, print_completions, print_line},
     recipes::{
+        self,
         elect::observe,
-        lock_queue::{LockRequest, hold_and_show},
+        owner::{Tenure, Wait, hold},
     },
     snapshot::{self, save::flatten_status},
 };
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use quorate_web::proto::etcdserverpb::RangeResponse;
-use std::{ffi::OsString, process::ExitCode};
+use quorate_client::KeyValue;
+use quorate_web::proto::{etcdserverpb::RangeResponse, mvccpb};
+use std::{ffi::OsString, process::ExitCode, time::Duration};
 
 /// The default of etcd's client for Go.
 const ELECTION_TTL_S: u32 = 60;
@@ -120,19 +122,23 @@ pub async fn run(mut connection: Connection, options: &ArgMatches, program: Prog
     connection.ask_password()?;
     let client = connection.open().await?;
     let style = Style::from_arg_matches(options)?;
-    let show = move |owner: &RangeResponse| {
+    // The formats of etcdctl include the header of a response.
+    let show = async |KeyValue { key, value, created, modified, version, lease }: KeyValue, count: i64| {
+        let header = client.range(&only(&String::from_utf8_lossy(&key))).await?.header;
+        let owner =
+            mvccpb::KeyValue { key, value, create_revision: created, mod_revision: modified, version, lease };
         let mut page = Page::new(style);
-        show_get(&mut page, owner);
+        show_get(&mut page, &RangeResponse { header, kvs: vec![owner], more: false, count });
         page.flush()
     };
-    let Some(value) = value else { return Box::pin(observe(&client, &name, Some(&show))).await };
-    let request = LockRequest {
-        name: &name,
-        value: &value,
-        ttl_s,
-        command: &command,
-        prints_key: false,
-        follows_etcdctl: true,
+    let run = async |library: &quorate_client::Client| {
+        let lock = library.lock(&name).with_nested_names().ttl(Duration::from_secs(ttl_s.into()));
+        let Some(value) = &value else {
+            return observe(lock.into(), async |leader| show(leader, 0).await).await;
+        };
+        let tenure = Tenure { command: &command, wait: &Wait::default(), follows_etcdctl: true };
+        let show_own = async |key: &str| show(library.get(key).await?.unwrap_or_default(), 1).await;
+        hold(library, &lock.value(value), tenure, show_own).await
     };
-    Box::pin(hold_and_show(&client, &request, Some(&show))).await
+    recipes::with_library(&client, "", run).await
 }

@@ -3,11 +3,11 @@
 use crate::{client::root_cause, offline::etcd_data};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::try_join_all;
-use quorate_config::Config;
+use quorate_config::{Config, tls::TlsSettings};
 use quorate_node::{
     import::etcd_data::MemberReport,
     net::{
-        tls::{check_authorities, check_client, check_files, files},
+        tls::{IdleAuthority, check_client, check_files, files, idle_authorities, require_host},
         transport::PeerTls,
     },
     startup::unusable_files,
@@ -43,11 +43,13 @@ pub type Shown = (Vec<CertificateDer<'static>>, PathBuf);
 
 pub async fn rehearse(config: &Config, clients: &[Shown]) -> Findings {
     let mut findings = Findings { problems: unusable_files(config), notes: config.warnings.clone() };
-    if config.force_new_cluster.is_some() {
+    if config.force_new_cluster {
         findings.problems.push("--force-new-cluster would remove all other members: remove this flag".into());
     }
     let unusable_keys = config.encryption_key_file.as_deref().and_then(|file| master_keys::check(file).err());
     findings.problems.extend(unusable_keys.map(|error| quorate_node::full_text(&error)));
+    findings.check_authorities(&config.client_tls, "--trusted-ca-file");
+    findings.check_authorities(&config.peer_tls, "--peer-trusted-ca-file");
     findings.check_clients(config, clients);
     let members = findings.check_data(config);
     findings.check_peers(config, &members).await;
@@ -59,17 +61,22 @@ impl Findings {
         result.map_err(|error| self.problems.push(format!("{subject}: {:#}", error.into()))).ok()
     }
 
+    fn check_authorities(&mut self, settings: &TlsSettings, flag: &str) {
+        for IdleAuthority { why, is_unsupported } in idle_authorities(settings) {
+            if is_unsupported {
+                self.problems
+                    .push(format!("the certificates of an authority in {flag} would be rejected: {why}"));
+            } else {
+                self.notes.push(format!("as in etcd, a certificate in {flag} admits no others: {why}"));
+            }
+        }
+    }
+
     fn check_clients(&mut self, config: &Config, clients: &[Shown]) {
         let settings = &config.client_tls;
-        if settings.own.is_none() && config.client_auto_tls {
-            self.notes.push(
-                "Quorate will generate a new certificate (--auto-tls), which clients must trust".into(),
-            );
-        }
         if !settings.client_cert_auth {
             return;
         }
-        self.require("the clients of an authority would be rejected", check_authorities(settings));
         for (chain, file) in clients {
             self.require(
                 &format!("the client with {} would be rejected", file.display()),
@@ -115,14 +122,14 @@ impl Findings {
     /// One direction is enough for two members, but the check can only try the direction from this one.
     async fn check_peers(&mut self, config: &Config, members: &[MemberReport]) {
         let Some(others) = members.get(1..).filter(|others| !others.is_empty()) else { return };
-        let settings = &config.peer_tls;
-        // Quorate does not support the keys that etcd generates, and will replace them.
-        let is_generated = settings.own.is_none() && config.peer_auto_tls;
+        // With generated certificates, etcd asks for none, and no authority can verify it.
+        let accepts_any_server = config.peer_tls.own.is_none() && config.peer_auto_tls;
+        let settings = &TlsSettings { accepts_any_server, ..config.peer_tls.clone() };
         if check_files(settings).is_err() {
             return self.notes.push("the connections to the other members were not checked".into());
         }
         let mut tls = Ok(PeerTls::default());
-        if config.uses_tls_with_peers() && !is_generated {
+        if config.uses_tls_with_peers() {
             tls = PeerTls::new(settings, config.checks_peer_addresses);
         }
         let Some(tls) = self.require("cannot use TLS between members", tls) else { return };
@@ -130,16 +137,18 @@ impl Findings {
         if let Some(shown) = shown
             .filter(|_| others.iter().flat_map(|other| &other.peer_urls).any(|url| url.starts_with("https:")))
         {
-            let checked = files::chain(&shown.cert_file).and_then(|chain| check_client(settings, &chain));
+            let checked = files::chain(&shown.cert_file).and_then(|chain| {
+                if settings.client_cert_auth && config.checks_peer_addresses {
+                    require_host(&chain[0], &settings.allowed)?;
+                }
+                check_client(settings, &chain)
+            });
             self.require(&format!("the other members would reject {}", shown.cert_file.display()), checked);
         }
         let tls = tls.from_address(config.local_peer_address);
-        let mut can_compare = !is_generated;
+        let mut can_compare = true;
         for MemberReport { id, name, peer_urls, .. } in others {
             let greet = async |urls: &[Url]| {
-                if is_generated {
-                    return tls.knock(urls).await.map(|()| None);
-                }
                 let page = tls.ask_etcd(urls, "/version", String::new(), PEER_LIMIT).await?;
                 // etcd sets neither header.
                 let proxy = ["server", "via"].into_iter().find_map(|name| page.headers().get(name)).cloned();

@@ -74,7 +74,7 @@ fn describe(places: &Places, progress: Progress<'_>, report: &mut Report) -> Res
         revision: summary.revision.0,
         compact_revision: state.compact_revision.0,
         rows: summary.keys,
-        ..StateReport::default()
+        leases: state.leases().len() as u64,
     };
     Ok(())
 }

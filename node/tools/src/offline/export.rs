@@ -3,6 +3,7 @@
 
 use super::Source;
 use anyhow::{Result, anyhow};
+use aws_lc_rs::digest::{self, SHA256};
 use quorate_config::memory::MemoryBudget;
 use quorate_core::{
     machine::{Machine, MachineInput},
@@ -14,7 +15,6 @@ use quorate_node::{
     startup::recover::{Found, Phases},
     storage::{data_dir::DataDir, wal},
 };
-use ring::digest::{self, SHA256};
 use std::{fs::File, io::Write as _, path::Path};
 
 /// Bytes of the snapshot that are in memory at a time.

@@ -107,9 +107,10 @@ fn a_check_finds_damage_and_changes_nothing() {
 fn a_member_continues_alone_only_once() {
     let home = tempfile::tempdir().unwrap();
     start_and_stop(home.path());
-    let alone = continue_alone(&source(home.path()), None, 5).unwrap().expect("there was another member");
+    let alone =
+        continue_alone(&source(home.path()), None, Some(5)).unwrap().expect("there was another member");
     assert_eq!(alone.member, founding().member);
     assert_ne!(alone.cluster, founding().cluster);
-    assert_eq!(continue_alone(&source(home.path()), None, 0).unwrap(), None);
+    assert_eq!(continue_alone(&source(home.path()), None, None).unwrap(), None);
     assert_eq!(start_and_stop(home.path()), alone);
 }

@@ -1,14 +1,9 @@
 //! `quorate barrier`: processes wait until the barrier is released.
 
-use crate::{
-    client::{
-        Client,
-        requests::{delete, only, put, when},
-        watch::gone,
-    },
-    output::Outcome,
-};
+use super::Group;
+use crate::output::Outcome;
 use clap::Subcommand;
+use quorate_client::Client;
 use std::process::ExitCode;
 
 #[derive(Subcommand, Debug)]
@@ -30,20 +25,11 @@ pub enum Request {
     },
 }
 
-pub async fn run(client: &Client, request: Request) -> Outcome {
-    let key = |name: &str| format!("barriers/{name}");
+pub async fn run(client: &Client, Group { request }: Group<Request>) -> Outcome {
     match request {
-        Request::Hold { name } => drop(client.txn(&when(Vec::new(), [put(&key(&name), "", 0)], None)).await?),
-        Request::Release { name } => drop(client.txn(&when(Vec::new(), [delete(&key(&name))], None)).await?),
-        Request::Wait { name } => {
-            // If no member answers, this fails instead of waiting.
-            let held = client.range(&only(&key(&name))).await?.kvs;
-            if let Some(held) = held.first() {
-                // Waits only for this key: a key with a later create revision means that the barrier was
-                // released and held again.
-                gone(client, &key(&name), Some(held.create_revision)).await;
-            }
-        }
+        Request::Hold { name } => client.barrier(&name).hold().await?,
+        Request::Wait { name } => client.barrier(&name).wait().await?,
+        Request::Release { name } => client.barrier(&name).release().await?,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -1,24 +1,29 @@
 //! Runs a child process while a session lasts.
 
-use crate::output::{Outcome, report};
-use anyhow::Context as _;
-use futures::future::{pending, select_all};
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
+use super::{
+    guard::Guard,
+    processes::{Processes, process_tree},
 };
+use crate::output::report;
+use anyhow::{Context as _, Result};
+use futures::{
+    FutureExt as _,
+    future::{pending, select_all},
+};
+use nix::sys::signal::Signal;
+use quorate_client::{Error, Session};
 use std::{
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     fs::{self, File},
-    future::Future,
     io,
     os::unix::process::ExitStatusExt as _,
     pin::pin,
-    process::{ExitCode, Stdio},
+    process::Stdio,
 };
 use tokio::{
     process::Command,
     signal::unix::{self, SignalKind, signal},
+    task::yield_now,
     time::{Instant, timeout_at},
 };
 
@@ -28,12 +33,13 @@ pub const LOST: u8 = 75;
 const FORWARDED_SIGNALS: [Signal; 6] =
     [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGUSR1, Signal::SIGUSR2];
 
-struct Signals(Vec<(Signal, unix::Signal)>);
+/// Once these are handled, a signal is lost unless this value lives. So a command has only one.
+pub struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
     /// Signals that this process ignores, for example because of `nohup`, are also ignored by the child.
     /// But SIGINT always counts, because a shell makes the background jobs of a script ignore it.
-    fn listen() -> io::Result<Self> {
+    pub fn listen() -> io::Result<Self> {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let ignored = status
             .lines()
@@ -46,6 +52,11 @@ impl Signals {
             .map(|handled| Ok((handled, signal(SignalKind::from_raw(handled as i32))?)))
             .collect::<io::Result<_>>()
             .map(Self)
+    }
+
+    /// Waits for a signal, and returns the exit code for it.
+    pub async fn interrupted(&mut self) -> u8 {
+        128 + self.next().await as u8
     }
 
     async fn next(&mut self) -> Signal {
@@ -64,28 +75,50 @@ impl Signals {
 
 /// Waits for a signal to end, and returns the exit code for it.
 pub async fn interrupted() -> io::Result<u8> {
-    let signal = Signals::listen()?.next().await;
-    Ok(128 + signal as u8)
+    Ok(Signals::listen()?.interrupted().await)
 }
 
-/// Runs the command and returns its exit code. Without a command, waits for a signal. `lost` completes with a
-/// deadline when the session is lost, and the child is then stopped by that deadline.
-pub async fn run(
-    command: &[OsString],
-    environment: &[(&str, &str)],
-    input: Stdio,
-    lost: impl Future<Output = Instant>,
-) -> Outcome {
+pub struct Job<'a> {
+    pub command: &'a [OsString],
+    pub environment: &'a [(&'a str, &'a OsStr)],
+    pub input: Stdio,
+    /// The job must end before the deadline of this session, even if this process is killed or paused.
+    pub session: Option<&'a Session>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum End {
+    Exited(u8),
+    /// The job has exited with `code` after a signal that asks to stop. Even 0 then does not prove finished work.
+    Stopped {
+        code: u8,
+        signal: Signal,
+    },
+    Lost,
+}
+
+impl End {
+    pub fn code(self) -> u8 {
+        match self {
+            Self::Exited(code) | Self::Stopped { code, .. } => code,
+            Self::Lost => LOST,
+        }
+    }
+}
+
+/// Runs the job. Without a command, waits for a signal. When `lost` completes, the job is stopped: by the deadline of its
+/// session, or at once if the result is `true`.
+pub async fn run(job: Job<'_>, signals: &mut Signals, lost: impl Future<Output = bool>) -> Result<End> {
     let mut lost = pin!(lost);
-    let mut signals = Signals::listen()?;
-    let Some((program, arguments)) = command.split_first() else {
+    let Some((program, arguments)) = job.command.split_first() else {
         return Ok(tokio::select! {
             _ = lost => report_loss(),
-            _ = signals.next() => ExitCode::SUCCESS,
+            _ = signals.next() => End::Exited(0),
         });
     };
+    let mut guard = job.session.map(Guard::start).transpose()?;
     let mut command = Command::new(program);
-    command.args(arguments).envs(environment.iter().copied()).stdin(input);
+    command.args(arguments).envs(job.environment.iter().copied()).stdin(job.input);
     // The child gets its own process group, so that all its processes can be stopped. But if there is a
     // terminal, the child must stay in the group that can use the terminal.
     let has_group = File::open("/dev/tty").is_err();
@@ -93,101 +126,61 @@ pub async fn run(
         command.process_group(0);
     }
     let mut child = command.spawn().with_context(|| format!("cannot run {}", program.display()))?;
-    let id = i32::try_from(child.id().unwrap_or_default())?;
-    let signal_all = |signal| {
-        if has_group {
-            // The group may just have ended.
-            let _ = kill(Pid::from_raw(-id), signal);
-        } else {
-            process_tree(id).iter().for_each(|process| process.signal(signal));
-        }
-    };
-    loop {
+    let processes = Processes { first: i32::try_from(child.id().unwrap_or_default())?, has_group };
+    guard.iter_mut().for_each(|guard| guard.watch(processes));
+    let mut stop = None;
+    let is_stop = |signal: &Signal| ![Signal::SIGUSR1, Signal::SIGUSR2].contains(signal);
+    let end = loop {
+        let postponing = async {
+            match &mut guard {
+                Some(guard) => guard.postpone().await,
+                None => pending().await,
+            }
+        };
         tokio::select! {
+            // If the guard has killed the job, the loss is the cause.
+            biased;
+            is_late = &mut lost => {
+                let end = report_loss();
+                let deadline = job.session.filter(|_| !is_late).map_or_else(Instant::now, Session::deadline);
+                let earlier = process_tree(processes.first);
+                processes.signal(Signal::SIGTERM);
+                let _ = timeout_at(deadline, child.wait()).await;
+                // The child may have ended and left other processes in its group. While these exist, the id
+                // of the group cannot be reused.
+                if has_group || child.id().is_some() {
+                    processes.kill();
+                }
+                earlier.iter().for_each(|process| process.signal(Signal::SIGKILL));
+                child.wait().await?;
+                break end;
+            }
+            signal = signals.next() => {
+                stop = stop.or(Some(signal).filter(is_stop));
+                // A terminal sends these signals to the whole group itself.
+                if has_group || ![Signal::SIGINT, Signal::SIGQUIT].contains(&signal) {
+                    processes.signal(signal);
+                }
+            }
             status = child.wait() => {
                 let status = status?;
                 let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(1);
-                return Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)));
+                let code = u8::try_from(code).unwrap_or(1);
+                // A terminal or systemd signals both processes. The runtime needs a turn to notice that.
+                yield_now().await;
+                let stop = stop.or_else(|| signals.next().now_or_never().filter(is_stop));
+                break stop.map_or(End::Exited(code), |signal| End::Stopped { code, signal });
             }
-            end = &mut lost => {
-                let code = report_loss();
-                let process_tree = process_tree(id);
-                signal_all(Signal::SIGTERM);
-                let _ = timeout_at(end, child.wait()).await;
-                // The child may have ended and left other processes in its group. While these exist, the id
-                // of the group cannot be reused.
-                if has_group {
-                    signal_all(Signal::SIGKILL);
-                }
-                process_tree.iter().for_each(|process| process.signal(Signal::SIGKILL));
-                let _ = child.start_kill();
-                child.wait().await?;
-                return Ok(code);
-            }
-            // A terminal sends these signals to the whole group itself.
-            signal = signals.next() => if has_group || ![Signal::SIGINT, Signal::SIGQUIT].contains(&signal) {
-                signal_all(signal);
-            },
+            () = postponing => {}
         }
+    };
+    if let Some(guard) = guard {
+        guard.dismiss().await;
     }
+    Ok(end)
 }
 
-fn report_loss() -> ExitCode {
-    report("ownership lost: the session could not be renewed in time, or another client deleted the key");
-    ExitCode::from(LOST)
-}
-
-/// A process. The start time distinguishes it from a later one with the same id.
-#[derive(PartialEq, Eq)]
-struct Process {
-    id: i32,
-    started: String,
-}
-
-impl Process {
-    fn of(id: i32) -> Option<Self> {
-        let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-        // The twentieth field after the name. The name is in parentheses and can contain any characters.
-        let started = stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.to_owned();
-        Some(Self { id, started })
-    }
-
-    fn signal(&self, signal: Signal) {
-        if Self::of(self.id).as_ref() == Some(self) {
-            let _ = kill(Pid::from_raw(self.id), signal);
-        }
-    }
-}
-
-/// A process and all its descendants.
-fn process_tree(first: i32) -> Vec<Process> {
-    let mut found: Vec<Process> = Process::of(first).into_iter().collect();
-    let mut looked_at = 0;
-    while let Some(parent) = found.get(looked_at) {
-        let threads = fs::read_dir(format!("/proc/{}/task", parent.id)).into_iter().flatten().flatten();
-        let children: String =
-            threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok()).collect();
-        found.extend(children.split_whitespace().filter_map(|id| Process::of(id.parse().ok()?)));
-        looked_at += 1;
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::{io::BufRead as _, process};
-
-    #[test]
-    fn descendants_of_a_command_are_found_and_stopped() {
-        let mut shell = process::Command::new("sh");
-        let mut shell =
-            shell.args(["-c", "sh -c 'sleep 60 & echo $!; wait'; :"]).stdout(Stdio::piped()).spawn().unwrap();
-        let mut line = String::new();
-        io::BufReader::new(shell.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let found = process_tree(i32::try_from(shell.id()).unwrap());
-        assert_eq!((found.len(), found.last().map(|process| process.id)), (3, line.trim().parse().ok()));
-        found.iter().for_each(|process| process.signal(Signal::SIGKILL));
-        assert!(!shell.wait().unwrap().success());
-    }
+fn report_loss() -> End {
+    report(Error::Lost);
+    End::Lost
 }

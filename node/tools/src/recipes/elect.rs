@@ -1,17 +1,14 @@
 //! `quorate elect`: runs a command on one of several candidates.
 
-use super::lock_queue::{LockRequest, Show, hold};
-use crate::{
-    client::{Client, requests::below, watch::changed},
-    output::{Outcome, print_line},
+use super::{
+    owner::{Tenure, Wait, hold},
+    print_value, seconds,
 };
+use crate::output::Outcome;
+use anyhow::Result;
 use clap::Args;
-use quorate_web::proto::etcdserverpb::{
-    RangeRequest, RangeResponse,
-    range_request::{SortOrder, SortTarget},
-};
+use quorate_client::{Client, Election, KeyValue};
 use std::ffi::OsString;
-use tonic::Code;
 
 #[derive(Args, Debug)]
 #[command(after_help = "Elections are shared with `etcdctl elect`, and with locks of the same name: \
@@ -26,55 +23,30 @@ pub struct Options {
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     ttl: u32,
+    #[command(flatten)]
+    wait: Wait,
     /// Command to run when elected. The environment variable QUORATE_FENCING_TOKEN has a number that
     /// increases with every leader. Without a command, this process stays elected until it ends
     #[arg(last = true, requires = "value")]
     command: Vec<OsString>,
 }
 
-pub async fn run(client: &Client, Options { name, value, ttl, command }: Options) -> Outcome {
-    match value {
-        Some(value) => {
-            hold(
-                client,
-                &LockRequest {
-                    name: &name,
-                    value: &value,
-                    prints_key: false,
-                    ttl_s: ttl,
-                    command: &command,
-                    follows_etcdctl: false,
-                },
-            )
-            .await
-        }
-        None => observe(client, &name, None).await,
-    }
+pub async fn run(client: &Client, Options { name, value, ttl, wait, command }: Options) -> Outcome {
+    let Some(value) = value else {
+        return observe(client.election(&name), async |leader| Ok(print_value(&leader.value)?)).await;
+    };
+    let show = async |key: &str| {
+        let key = format!("{}{key}", client.prefix());
+        anyhow::Ok(print_value(if value.is_empty() { key.as_bytes() } else { value.as_bytes() })?)
+    };
+    let tenure = Tenure { command: &command, wait: &wait, follows_etcdctl: false };
+    hold(client, &client.lock(&name).ttl(seconds(ttl)).value(&value), tenure, show).await
 }
 
-/// Prints each leader. A leader that was elected only briefly may be missing.
-pub async fn observe(client: &Client, name: &str, show: Show<'_>) -> Outcome {
-    let all = below(&format!("{name}/"));
-    let first = RangeRequest {
-        sort_order: SortOrder::Ascend.into(),
-        sort_target: SortTarget::Create.into(),
-        limit: 1,
-        ..all.clone()
-    };
-    let mut last_revision = 0;
+/// Shows each leader. A leader that was elected only briefly may be missing.
+pub async fn observe(election: Election, show: impl AsyncFn(KeyValue) -> Result<()>) -> Outcome {
+    let mut observer = election.observe().await?;
     loop {
-        let found = client.range(&first).await?;
-        if let Some(leader) = found.kvs.first()
-            && std::mem::replace(&mut last_revision, leader.mod_revision) != leader.mod_revision
-        {
-            match show {
-                Some(show) => show(&RangeResponse { more: false, count: 0, ..found.clone() })?,
-                None => print_line(String::from_utf8_lossy(&leader.value))?,
-            }
-        }
-        match changed(client, &all, found.header.unwrap_or_default().revision + 1).await {
-            Err(status) if status.code() != Code::Aborted => return Err(status.into()),
-            _ => {}
-        }
+        Box::pin(show(observer.next().await?)).await?;
     }
 }

@@ -1,14 +1,18 @@
 //! `quorate lock`: runs a command while holding a lock.
 
-use super::lock_queue::{LockRequest, hold};
-use crate::{client::Client, output::Outcome};
+use super::{
+    owner::{Tenure, Wait, hold},
+    print_value, seconds,
+};
+use crate::output::Outcome;
 use clap::Args;
+use quorate_client::Client;
 use serde_json::json;
 use std::{ffi::OsString, path::Path};
 
-const HELP: &str = "Locks are shared with `etcdctl lock`: both commands wait in the same queue. If this \
-     process is killed, its command continues without the lock: reject outdated fencing tokens where the \
-     command writes.";
+const HELP: &str = "Locks are shared with `etcdctl lock`: both commands wait in the same queue. The command is \
+     killed if this process dies, or before the lock can expire. A paused machine can still act late: reject \
+     outdated fencing tokens where the command writes.";
 
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
@@ -19,25 +23,18 @@ pub struct Options {
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     ttl: u32,
+    #[command(flatten)]
+    wait: Wait,
     /// Command to run while holding the lock. The environment variable QUORATE_FENCING_TOKEN has a number
     /// that increases with every holder. Without a command, the lock is held until this process ends
     #[arg(last = true)]
     command: Vec<OsString>,
 }
 
-pub async fn run(client: &Client, Options { name, ttl, command }: Options) -> Outcome {
-    hold(
-        client,
-        &LockRequest {
-            name: &name,
-            value: &describe(&command),
-            prints_key: true,
-            ttl_s: ttl,
-            command: &command,
-            follows_etcdctl: false,
-        },
-    )
-    .await
+pub async fn run(client: &Client, Options { name, ttl, wait, command }: Options) -> Outcome {
+    let lock = client.lock(&name).ttl(seconds(ttl)).value(describe(&command));
+    let show = async |key: &str| anyhow::Ok(print_value(format!("{}{key}", client.prefix()).as_bytes())?);
+    hold(client, &lock, Tenure { command: &command, wait: &wait, follows_etcdctl: false }, show).await
 }
 
 /// The value of the queue key, for the console. etcd's clients of a lock ignore it. The arguments of the command

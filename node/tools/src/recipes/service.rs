@@ -1,39 +1,27 @@
 //! `quorate service`: the addresses of services, for clients and load balancers.
 
 use super::{
-    child_process,
-    session::{Ending, Session},
+    Group,
+    child_process::{self, Job, Signals},
+    health::Health,
+    seconds,
 };
-use crate::{
-    client::{
-        Client, is_temporary,
-        requests::{below, put, when},
-        watch::{changed, gone},
-    },
-    output::{Outcome, json, print, replace, report, table, yaml},
-};
+use crate::output::{Outcome, json, print, replace, report, table, yaml};
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand, ValueEnum};
-use quorate_web::proto::mvccpb::KeyValue;
-use serde::{Deserialize, Serialize};
+use quorate_client::{Client, Instance};
 use std::{
     ffi::OsString,
-    fmt::{Display, Write as _},
-    future::{Future, pending},
+    fmt::Write as _,
+    future::pending,
     path::PathBuf,
-    pin::{Pin, pin},
     process::{ExitCode, Stdio},
     time::Duration,
 };
-use tokio::{process::Command, time::sleep};
-use tonic::{Code, Status};
+use tokio::{process::Command, time::timeout};
 
-/// The prefix of all services.
-const FOLDER: &str = "services/";
-/// The maximum weight that all supported load balancers accept.
-const WEIGHT_MAX: u32 = 256;
-/// Pause between two attempts to register or to read the registry.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The pause before a failed reload is repeated doubles within these limits.
+const RELOAD_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
 
 #[derive(Subcommand, Debug)]
 pub enum Request {
@@ -44,7 +32,6 @@ pub enum Request {
     /// List the addresses of a service
     List {
         /// Name of the service
-        #[arg(value_parser = name)]
         name: String,
         /// Output format
         #[arg(short = 'w', long = "write-out", visible_short_alias = 'o', visible_alias = "output")]
@@ -58,19 +45,20 @@ pub enum Request {
 #[derive(Args, Debug)]
 pub struct Register {
     /// Name of the service
-    #[arg(value_parser = name)]
     name: String,
     /// Host and port of the service, such as 10.0.0.1:80
-    #[arg(value_parser = address)]
-    address: String,
+    #[arg(value_parser = Instance::new)]
+    address: Instance,
     /// Share of the load relative to the service's other addresses; 0 is no load
     #[arg(long, default_value_t = 1)]
-    #[arg(value_parser = clap::value_parser!(u32).range(0..=i64::from(WEIGHT_MAX)))]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..=i64::from(Instance::WEIGHT_MAX)))]
     weight: u32,
     /// Seconds until the address is removed if this process dies or cannot reach the cluster
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     ttl: u32,
+    #[command(flatten)]
+    health: Health,
     /// Command that runs the service. The address is removed when the command ends. Without a command, the
     /// address stays until this process ends
     #[arg(last = true)]
@@ -80,7 +68,6 @@ pub struct Register {
 #[derive(Args, Debug)]
 pub struct Watch {
     /// Name of the service
-    #[arg(value_parser = name)]
     name: String,
     /// Output format
     #[arg(short = 'w', long = "write-out", visible_short_alias = 'o', visible_alias = "output")]
@@ -89,7 +76,7 @@ pub struct Watch {
     /// Write the list to this file instead of standard output. The file is replaced in one step
     #[arg(long)]
     file: Option<PathBuf>,
-    /// Command to run after every change, such as `nginx -s reload`
+    /// Command to run after every change, such as `nginx -s reload`. It is repeated until it succeeds
     #[arg(last = true)]
     command: Vec<OsString>,
 }
@@ -108,35 +95,11 @@ pub enum Format {
     Haproxy,
 }
 
-#[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Instance {
-    address: String,
-    weight: u32,
-}
-
-fn name(text: &str) -> Result<String, &'static str> {
-    if text.is_empty() || text.contains('/') {
-        Err("the name of a service must not be empty or contain a slash")
-    } else {
-        Ok(text.to_owned())
-    }
-}
-
-/// Checks the characters, because the address becomes part of a load balancer's configuration.
-fn address(text: &str) -> Result<String, &'static str> {
-    let is_plain = |character: char| character.is_alphanumeric() || ".:-_[]%/".contains(character);
-    if text.is_empty() || !text.chars().all(is_plain) {
-        Err("expected a host with a port, such as 10.0.0.1:80")
-    } else {
-        Ok(text.to_owned())
-    }
-}
-
-pub async fn run(client: &Client, request: Request) -> Outcome {
+pub async fn run(client: &Client, Group { request }: Group<Request>) -> Outcome {
     match request {
-        Request::Register(register) => register_service(client, register).await,
+        Request::Register(register) => Box::pin(register_service(client, register)).await,
         Request::List { name, output } => {
-            print(&render(&name, &instances(client, &name).await?.0, output)?)?;
+            print(&render(&name, &client.service(&name)?.list().await?, output)?)?;
             Ok(ExitCode::SUCCESS)
         }
         Request::Watch(watch) => watch_service(client, watch).await,
@@ -144,126 +107,69 @@ pub async fn run(client: &Client, request: Request) -> Outcome {
 }
 
 async fn register_service(client: &Client, register: Register) -> Outcome {
-    let Register { name, address, weight, ttl, command } = register;
-    let key = format!("{FOLDER}{name}/{address}");
-    let value = serde_json::to_string(&Instance { address, weight })?;
-    // The service runs even if it cannot be registered.
-    let mut running = pin!(child_process::run(&command, &[], Stdio::inherit(), pending()));
-    loop {
-        match keep_registered(client, &key, &value, ttl, running.as_mut()).await {
-            Ok(Some(ended)) => return ended,
-            Ok(None) => {}
-            Err(error) => {
-                report(format!("cannot register {key}, trying again: {}", error.message()));
-                tokio::select! {
-                    ended = &mut running => return ended,
-                    () = sleep(PAUSE) => {}
-                }
-            }
-        }
-    }
-}
-
-/// Keeps the service registered until it ends, or until its key is lost.
-async fn keep_registered(
-    client: &Client,
-    key: &str,
-    value: &str,
-    ttl_s: u32,
-    mut running: Pin<&mut impl Future<Output = Outcome>>,
-) -> Result<Option<Outcome>, Status> {
-    let session = tokio::select! {
-        session = Session::open(client, ttl_s, Ending::BeforeExpiry) => session?,
-        ended = &mut running => return Ok(Some(ended)),
-    };
-    let place = when(Vec::new(), [put(key, value, session.lease)], None);
-    let lost = async {
-        tokio::select! {
-            _ = session.lost() => {}
-            () = gone(client, key, None) => {}
-        }
-    };
-    let ended = tokio::select! {
-        ended = &mut running => Ok(Some(ended)),
-        lost = async { client.txn(&place).await.map(drop)?; lost.await; Ok(None) } => lost,
-    };
-    session.close().await;
-    ended
-}
-
-/// The instances of a service, and the revision at which they were read.
-async fn instances(client: &Client, name: &str) -> Result<(Vec<Instance>, i64), Status> {
-    let found = client.range(&below(&format!("{FOLDER}{name}/"))).await?;
-    let read = |kv: &KeyValue| {
-        // An invalid key of another client does not hide the valid ones.
-        let ignore = |why: &dyn Display| {
-            report(format!("ignoring the key {}: {why}", String::from_utf8_lossy(&kv.key)))
+    let Register { name, address, weight, ttl, health, command } = register;
+    let (service, instance) = (client.service(&name)?.ttl(seconds(ttl)), address.with_weight(weight));
+    let mut signals = Signals::listen()?;
+    let registering = async {
+        let Some(interval) = health.interval() else {
+            let _presence = service.register(&instance);
+            return pending().await;
         };
-        let instance: Instance = serde_json::from_slice(&kv.value).map_err(|error| ignore(&error)).ok()?;
-        address(&instance.address).map_err(|error| ignore(&error)).ok()?;
-        Some(Instance { weight: instance.weight.min(WEIGHT_MAX), ..instance })
+        service.register_checked(&instance, interval, || health.is_healthy(instance.address())).await
     };
-    Ok((found.kvs.iter().filter_map(read).collect(), found.header.unwrap_or_default().revision))
+    // The service runs even if it cannot be registered.
+    let job = Job { command: &command, environment: &[], input: Stdio::inherit(), session: None };
+    tokio::select! {
+        end = child_process::run(job, &mut signals, pending()) => Ok(end?.code().into()),
+        never = registering => match never {},
+    }
 }
 
 async fn watch_service(client: &Client, watch: Watch) -> Outcome {
-    let mut last = None;
+    let mut instances = client.service(&watch.name)?.watch().await?;
     loop {
-        let (found, revision) = match instances(client, &watch.name).await {
-            // The previous list stays in use while no member answers.
-            Err(status) if last.is_some() && is_temporary(&status) => {
-                report(status.message());
-                sleep(PAUSE).await;
-                continue;
-            }
-            found => found?,
-        };
-        let text = render(&watch.name, &found, watch.output)?;
-        if last.as_ref() != Some(&text) {
-            load(&watch, &text).await?;
-            last = Some(text);
+        let text = render(&watch.name, instances.current(), watch.output)?;
+        match &watch.file {
+            None => print(&text)?,
+            Some(file) => replace(file, &text, None)?,
         }
-        match changed(client, &below(&format!("{FOLDER}{}/", watch.name)), revision + 1).await {
-            // The list is read again, because changes may have been missed.
-            Err(status) if status.code() == Code::Aborted || is_temporary(&status) => {}
-            changed => changed?,
+        let mut pause = RELOAD_PAUSES[0];
+        loop {
+            let limit = if reload(&watch.command, pause).await? { Duration::MAX } else { pause };
+            if timeout(limit, instances.changed()).await.ok().transpose()?.is_some() {
+                break;
+            }
+            pause = (2 * pause).min(RELOAD_PAUSES[1]);
         }
     }
 }
 
-async fn load(watch: &Watch, text: &str) -> Result<()> {
-    match &watch.file {
-        None => print(text)?,
-        Some(file) => replace(file, text, None)?,
+/// Returns whether the command has succeeded.
+async fn reload(command: &[OsString], pause: Duration) -> Result<bool> {
+    let Some((program, arguments)) = command.split_first() else { return Ok(true) };
+    let status = Command::new(program).args(arguments).status().await;
+    let status = status.with_context(|| format!("cannot run {}", program.display()))?;
+    if !status.success() {
+        report(format!("{} failed: {status}; trying again in {} s", program.display(), pause.as_secs()));
     }
-    if let Some((program, arguments)) = watch.command.split_first() {
-        let status = Command::new(program)
-            .args(arguments)
-            .status()
-            .await
-            .with_context(|| format!("cannot run {}", program.display()))?;
-        if !status.success() {
-            report(format!("{} failed: {status}", program.display()));
-        }
-    }
-    Ok(())
+    Ok(status.success())
 }
 
 fn render(name: &str, instances: &[Instance], format: Format) -> Result<String> {
     let mut text = String::new();
+    let pairs = instances.iter().map(|instance| (instance.address(), instance.weight()));
     match format {
         Format::Json => text = json(&instances)?,
         Format::Yaml => text = yaml(&instances)?,
         Format::Table => {
-            let rows =
-                instances.iter().map(|instance| vec![instance.address.clone(), instance.weight.to_string()]);
+            let rows = pairs.map(|(address, weight)| vec![address.to_owned(), weight.to_string()]);
             text = table(&["ADDRESS", "WEIGHT"], rows);
         }
         Format::Nginx => {
             writeln!(text, "upstream {name} {{")?;
-            for Instance { address, weight } in instances {
+            for (address, weight) in pairs {
                 // nginx rejects a weight of 0.
-                let share = if *weight == 0 { "down".to_owned() } else { format!("weight={weight}") };
+                let share = if weight == 0 { "down".to_owned() } else { format!("weight={weight}") };
                 writeln!(text, "    server {address} {share};")?;
             }
             if instances.is_empty() {
@@ -273,7 +179,7 @@ fn render(name: &str, instances: &[Instance], format: Format) -> Result<String> 
             writeln!(text, "}}")?;
         }
         Format::Haproxy => {
-            for (number, Instance { address, weight }) in (1..).zip(instances) {
+            for (number, (address, weight)) in (1..).zip(pairs) {
                 writeln!(text, "    server {name}-{number} {address} weight {weight} check")?;
             }
         }
@@ -287,7 +193,7 @@ mod tests {
 
     #[test]
     fn instances_are_written_in_the_formats_of_load_balancers() {
-        let instances = [Instance { address: "127.0.0.1:80".into(), weight: 3 }];
+        let instances = [Instance::new("127.0.0.1:80").unwrap().with_weight(3)];
         let render = |instances, format| super::render("web", instances, format).expect("written");
         assert_eq!(
             render(&instances, Format::Nginx),

@@ -8,6 +8,7 @@ use crate::{
 };
 use anyhow::{Context as _, Result, bail};
 use futures::future::join_all;
+use quorate_config::text_file::{self, TEXT_BYTES_MAX};
 use quorate_core::{
     cluster::survivors::Survivor,
     types::{ClusterId, MemberId},
@@ -16,7 +17,6 @@ use quorate_node::{import::etcd_data::MemberReport, storage::data_dir::KEY};
 use quorate_web::proto::etcdserverpb::StatusResponse;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
     path::Path,
     time::Duration,
 };
@@ -61,7 +61,7 @@ impl Survey {
         } else if given.contains("://") {
             self.urls.push(given.to_owned());
         } else {
-            let text = fs::read_to_string(path).with_context(|| {
+            let text = text_file::read(path, TEXT_BYTES_MAX).with_context(|| {
                 format!("{given} is neither a data directory nor a URL such as http://HOST:2379")
             })?;
             let report = serde_json::from_str(&text)
@@ -161,5 +161,10 @@ async fn status(connection: &Connection, url: String) -> Option<(MemberId, (Stri
 /// Whether a process accepts a connection at the address in a URL.
 async fn accepts(url: &str) -> bool {
     let address = url.split_once("://").map_or(url, |(_, address)| address).trim_end_matches('/');
-    matches!(timeout(ANSWER_LIMIT, TcpStream::connect(address)).await, Ok(Ok(_)))
+    let connect = async {
+        let (host, port) = address.rsplit_once(':')?;
+        let found = quorate_config::dns::addresses(host.trim_matches(['[', ']']), port.parse().ok()?).await;
+        TcpStream::connect(&found.ok()?[..]).await.ok()
+    };
+    matches!(timeout(ANSWER_LIMIT, connect).await, Ok(Some(_)))
 }

@@ -2,7 +2,7 @@
 //! on a line of its own, indented by four spaces.
 
 use super::{
-    Options, SUGGESTED_BUMP,
+    Options,
     survey::{Origin, Stopped, Survey},
 };
 use crate::output::table;
@@ -143,11 +143,10 @@ impl Survey {
         let member = MemberId(u64::from_str_radix(&chosen.report.member_id, 16).unwrap_or_default());
         let own_name = self.name_of(member);
         let place = if chosen.origin == Origin::File { " on its machine" } else { "" };
-        let bump = if options.bump_revision > 0 { options.bump_revision } else { SUGGESTED_BUMP };
-        let mut command = format!(
-            "quorate recover {} --bump-revision {bump}",
-            word(&chosen.report.directory.display().to_string())
-        );
+        let mut command = format!("quorate recover {}", word(&chosen.report.directory.display().to_string()));
+        if let Some(bump) = options.bump_revision {
+            let _ = write!(command, " --bump-revision {bump}");
+        }
         let path = |path: &Path| word(&path.display().to_string());
         if let Some(wal) = &options.wal_dir {
             let _ = write!(command, " --wal-dir {}", path(wal));
@@ -167,7 +166,7 @@ impl Survey {
              data. A member that was left behind stops as soon as it reaches {own_name}. But if a majority \
              of them runs and cannot reach {own_name}, they elect a leader and serve old data.\n2. Turn the \
              data of {own_name} into a new cluster of one{place}. Run the command as the user that owns the \
-             data. The higher revision ends the watches of clients that may have seen lost writes:\n    \
+             data. By default, the revision jumps, which ends the watches of clients that may have seen lost writes:\n    \
              {command} --yes\n{}",
             self.last_steps(member, 3),
             others = self.names_of_others(member)

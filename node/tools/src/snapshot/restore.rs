@@ -3,10 +3,8 @@
 use crate::{
     backup::{
         moment::{Moment, show_time},
-        place::Place,
-        selection,
+        selection::Need,
         source::{ENDED_LEASE_TTL_S, RestoredFrom, Source},
-        store::Store,
     },
     new_member::{self, NewMember},
     output::report,
@@ -15,7 +13,10 @@ use anyhow::{Context as _, Result, bail};
 use clap::{ArgAction, Args};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_config::identity::restored_cluster_id;
-use quorate_core::types::Revision;
+use quorate_core::{
+    cluster::revisions::{BUMP, stored_bump},
+    types::Revision,
+};
 use quorate_etcd::Destination;
 use std::path::PathBuf;
 
@@ -36,10 +37,11 @@ pub struct Options {
     #[arg(value_name = "BOOLEAN", action = ArgAction::Set)]
     #[arg(hide_possible_values = true, hide_default_value = true)]
     skip_hash_check: bool,
-    /// Number to add to the revision, so that clients never see a revision twice with different content
-    #[arg(long, value_name = "REVISIONS", default_value_t = 0)]
+    /// Least number to add to the revision, so that clients never see a revision twice with different content. 0 keeps
+    /// the revision and its history (default: 1000000000, with --mark-compacted)
+    #[arg(long, value_name = "REVISIONS")]
     #[arg(value_parser = clap::value_parser!(i64).range(0..1 << 62))]
-    bump_revision: i64,
+    bump_revision: Option<i64>,
     /// Mark all revisions up to the new one as compacted, so that watches from older revisions end. Requires
     /// --bump-revision
     #[arg(long, num_args = 0..=1, require_equals = true)]
@@ -59,30 +61,30 @@ pub enum BadFlags {
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    match (options.bump_revision > 0, options.mark_compacted) {
+    match (options.bump_revision.is_some_and(|bump| bump > 0), options.mark_compacted) {
         (true, false) => return Err(BadFlags::BumpWithoutMark.into()),
         (false, true) => return Err(BadFlags::MarkWithoutBump.into()),
         _ => {}
     }
     let mut member = NewMember::new(&options.member)?;
     let path = options.file.display();
-    let moment = options.at.unwrap_or(Moment::Newest);
-    let source = if Place::is_at(&options.file) {
-        let store =
-            Store::open(&options.file, options.member.encryption_key_file.as_deref(), &member.data_dir)?;
-        // The default flags describe many clusters, so they must not choose among branches.
-        selection::select(&store, &store.histories()?, moment, None)?
-    } else if options.at.is_some() {
-        bail!("--at needs a directory of `quorate backup`, but {path} is a file");
-    } else {
-        Source::file(&options.file, options.skip_hash_check)?
-    };
+    let key_file = options.member.encryption_key_file.as_deref();
+    let source = Source::open(
+        Need::Everything,
+        &options.file,
+        options.at,
+        key_file,
+        &member.data_dir,
+        options.skip_hash_check,
+    )?;
 
-    let revision = Revision(source.revision().0.saturating_add(options.bump_revision));
+    let bump_revision = stored_bump(options.bump_revision.unwrap_or(BUMP));
+    let restored = source.revision();
+    let revision = Revision(restored.0.saturating_add(bump_revision));
     member.founding.cluster = restored_cluster_id(member.founding.cluster, revision);
     let destination = Destination {
-        bump_revision: options.bump_revision,
-        mark_compacted: options.mark_compacted,
+        bump_revision,
+        mark_compacted: bump_revision > 0,
         forks: source.forks(),
         ..member.destination()
     };
@@ -118,13 +120,16 @@ pub fn run(options: &Options) -> Result<()> {
     let RestoredFrom { keys: imported, time, unknown_ttls } = imported?;
     report(format_args!(
         "restored revision {}{} with {} changes to {}, as member {} of cluster {}",
-        imported.revision,
+        restored,
         time.map(|time| format!(" of {}", show_time(time))).unwrap_or_default(),
         imported.changes,
         member.data_dir.display(),
         member.founding.member,
         member.founding.cluster
     ));
+    if bump_revision > 0 {
+        report("the cluster will continue at a far higher revision, and earlier ones count as compacted");
+    }
     if let Some(point) = point {
         report(format_args!("to restore the same data for other members, use --at {point}"));
     }

@@ -6,6 +6,7 @@ use crate::{
     output::{print_line, report},
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use aws_lc_rs::digest::{self, SHA256};
 use clap::Args;
 use quorate_etcd::{DIGEST_BYTES, EtcdState, Versions};
 use quorate_node::{
@@ -19,7 +20,6 @@ use quorate_web::{
     ETCD_RELEASE,
     proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient},
 };
-use ring::digest::{self, SHA256};
 use std::{
     fs,
     io::Write,
@@ -31,6 +31,8 @@ use tonic::{Request, Status};
 
 /// The releases of etcd for which a snapshot can be written. The last one is the default.
 pub const RELEASES: [&str; 4] = ["3.4", "3.5", "3.6", "3.7"];
+/// The default of etcd's `--quota-backend-bytes`.
+const ETCD_QUOTA_BYTES: u64 = 2 << 30;
 
 #[derive(Args, Debug)]
 pub struct Options {
@@ -70,7 +72,21 @@ pub async fn run(connection: &Connection, options: &Options) -> Result<()> {
     if !version.is_empty() {
         print_line(format_args!("Server version {version}"))?;
     }
+    quota_advice(fs::metadata(&options.file)?.len()).into_iter().for_each(report);
     Ok(())
+}
+
+/// Names the flag that etcd needs for a database of this size. Its first writes split the full pages of our files, so
+/// it needs room to grow.
+pub fn quota_advice(bytes: u64) -> Option<String> {
+    let quota = bytes.saturating_mul(2).next_multiple_of(1 << 30);
+    (quota > ETCD_QUOTA_BYTES).then(|| {
+        format!(
+            "the data has {} MiB, and by default etcd rejects all writes above 2 GiB: give each member of etcd \
+             --quota-backend-bytes={quota} or more",
+            bytes >> 20
+        )
+    })
 }
 
 /// Returns the version of the server's storage, if there is one.
@@ -178,4 +194,15 @@ pub async fn stream(
 /// Drops the sources of a [`Status`], because its text already contains them.
 pub fn flatten_status(error: anyhow::Error) -> anyhow::Error {
     if error.is::<Status>() { anyhow!("{error}") } else { error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_database_near_the_quota_of_etcd_gets_the_flag_that_it_needs() {
+        assert_eq!(quota_advice(1 << 30), None);
+        assert!(quota_advice(3 << 30).unwrap().contains("--quota-backend-bytes=6442450944"));
+    }
 }

@@ -2,12 +2,13 @@
 
 use crate::{
     backup::{
+        earlier,
         history::History,
         moment::show_time,
         name::Name,
         store::{Store, damage_of},
     },
-    output::table,
+    output::{report, table},
 };
 use anyhow::Result;
 use quorate_core::types::{LineageId, Revision, WallMs};
@@ -37,7 +38,35 @@ pub(super) struct Contents {
 impl Contents {
     pub fn read(store: &Store) -> Result<Self> {
         let mut contents = Self::default();
-        for listed in store.histories()? {
+        let histories = store.histories()?;
+        // A backup that has continued in the present format need not be readable for the earlier one.
+        let old = earlier::spans(store).or_else(|error| {
+            if histories.is_empty() {
+                return Err(error);
+            }
+            report(format_args!("cannot list the data in an earlier format: {error:#}"));
+            Ok(Vec::new())
+        });
+        for (base, reached) in old? {
+            let (first, last, begin, end) = (base.first(), reached.revision, base.time, reached.time);
+            let lineage = LineageId::default();
+            contents.spans.push(Span {
+                lineage,
+                first,
+                last,
+                begin,
+                end,
+                snapshots: 1,
+                verified: base.verified,
+            });
+            contents.damage.extend(reached.damage.map(|damage| damage.0));
+        }
+        for listed in &histories {
+            let has_ended = histories.iter().any(|later| listed.written().0 <= later.folder.began);
+            if has_ended && store.origin(listed)?.is_archived {
+                report(format_args!("{} is archived, so it was not checked", store.show(listed.folder)));
+                continue;
+            }
             contents.damage.extend(
                 listed.holes().into_iter().map(|hole| format!("{}: {hole}", store.show(listed.folder))),
             );

@@ -30,10 +30,7 @@ pub fn run(options: &Options, format: Format) -> Result<()> {
         let store =
             Store::open(&options.file, options.encryption_key_file.as_deref(), &std::env::temp_dir())?;
         let contents = Contents::read(&store)?;
-        ensure!(
-            options.file.is_dir() || !contents.spans.is_empty() || !contents.damage.is_empty(),
-            store.no_backup()
-        );
+        ensure!(!contents.spans.is_empty() || !contents.damage.is_empty(), store.no_backup());
         print(&match format {
             Format::Json => format!("{}\n", contents.json()),
             _ => contents.table(),

@@ -93,7 +93,9 @@ fn judge(members: &[Member], has_leader: bool, alarms: &[&str]) -> Verdict {
     let follows = |member: &&Member| member.status.as_ref().is_some_and(|status| status.leader.is_some());
     let has_majority = 2 * voters.clone().filter(follows).count() > voters.count();
     if !has_leader {
-        let cause = "No member that answers has a leader. Writes and linearizable reads fail.".into();
+        let cause =
+            "No member that answers has a leader. Writes and linearizable reads fail at these members."
+                .into();
         Verdict::of(Level::Critical, "no_leader", "No leader", cause, next_step, missing)
     } else if !alarms.is_empty() {
         let cause = format!("The cluster rejects puts because of {}.", alarms.join(", "));

@@ -12,6 +12,16 @@ fn a_history_equals_its_imported_export() {
 }
 
 #[test]
+fn a_history_needs_no_count_and_may_grow_beyond_one() {
+    let call = r#"{"Invoke":{"op":1,"client":1,"at":5,"request":{"Put":{"key":"k"}}}}"#;
+    let end = r#"{"Return":{"op":1,"at":6,"outcome":"Unknown"}}"#;
+    let text =
+        [r#"{"History":{"format":1}}"#, call, end, r#"{"History":{"format":1,"records":1}}"#, call, end];
+    let histories = import(&mut text.join("\n").as_bytes()).expect("two histories");
+    assert_eq!(Vec::from_iter(histories.iter().map(|saved| saved.records.len())), [2, 2]);
+}
+
+#[test]
 fn a_malformed_file_gets_the_line_and_the_reason() {
     let start = r#"{"History":{"format":1,"records":2}}
 

@@ -6,7 +6,7 @@ use crate::checks::auth::rules::{self, Answer, Rules};
 use crate::checks::auth::tokens::Tokens;
 use crate::checks::check::ClusterView;
 use crate::clients::event::CallEvent;
-use crate::clients::logins::{NOT_ENABLED, OLD_TOKEN};
+use crate::clients::logins::{INVALID_TOKEN, NOT_ENABLED, OLD_TOKEN};
 use crate::clients::rpc::decode;
 use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
@@ -52,6 +52,8 @@ struct Call {
     path: String,
     token: Option<String>,
     caller: Option<Caller>,
+    /// The applied index when the call began.
+    began: LogIndex,
     /// The requests without a response, in order.
     waiting: VecDeque<Request>,
     /// The last request with a response, by the id of its watch. An error may still follow.
@@ -65,6 +67,8 @@ struct Request {
     /// The oldest state that may decide.
     since: LogIndex,
     sent: Nanos,
+    /// For a stream, the oldest state in which its token was checked. A later password ends the stream.
+    login: Option<LogIndex>,
     /// As in etcd, locks and elections keep the text of an error, but not always its code.
     is_relayed: bool,
 }
@@ -98,9 +102,10 @@ impl Responses {
                     cluster.trace.record(|recording| recording.add_caller(member, op, *caller))
                 });
                 let (path, token) = (path.clone(), token.clone());
+                let began = applied(cluster, member).unwrap_or_default();
                 self.calls.insert(
                     op,
-                    Call { path, token, caller, waiting: VecDeque::new(), answered: BTreeMap::new() },
+                    Call { path, token, caller, began, waiting: VecDeque::new(), answered: BTreeMap::new() },
                 );
             }
             CallEvent::Sent(message) => {
@@ -121,7 +126,10 @@ impl Responses {
                 let is_linearizable = matches!(need, Need::Login { .. } | Need::Query(_));
                 let since =
                     if is_linearizable { cluster.logs.committed() } else { process.view.applied().index };
+                let is_stream =
+                    call.is_watch() || call.path.ends_with("KeepAlive") || call.path.starts_with("/v3");
                 call.waiting.push_back(Request {
+                    login: is_stream.then_some(call.began),
                     need,
                     caller,
                     since,
@@ -188,7 +196,7 @@ impl Responses {
         cluster: &ClusterView,
         history: &History,
         (member, op): (usize, OpId),
-        Request { need, caller, since, is_relayed, .. }: &Request,
+        Request { need, caller, since, is_relayed, login, .. }: &Request,
         result: Result<&Bytes, (&str, &str)>,
     ) {
         let (Some(caller), Some(until)) = (*caller, applied(cluster, member)) else { return };
@@ -225,6 +233,10 @@ impl Responses {
                 && expected.iter().chain(&answers).any(|answer| *answer != Err(OLD_TOKEN))
             {
                 answers.extend(rules.answers(Caller::User(user), need));
+            }
+            if login.is_some_and(|login| rules.has_newer_password(caller, rules_at(history, login).revision))
+            {
+                answers.push(Err(INVALID_TOKEN));
             }
             let is_true = answers.contains(&answer)
                 && match (need, result) {

@@ -122,6 +122,11 @@ impl Rules {
         self.users.values().find(|user| Caller::User(user.id) == caller)
     }
 
+    pub fn has_newer_password(&self, caller: Caller, revision: u64) -> bool {
+        let (Caller::User(id) | Caller::OldToken(id)) = caller else { return false };
+        self.account(Caller::User(id)).is_some_and(|user| user.password_since > revision)
+    }
+
     fn is_root(&self, caller: Caller) -> Option<bool> {
         self.account(caller).map(|user| user.roles.contains(ROOT))
     }

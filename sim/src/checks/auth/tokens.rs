@@ -68,17 +68,20 @@ impl Tokens {
         let end_ms = token.issued_ms + lifetime.as_millis() as u64;
         let caller = rules.caller(&token.name, token.revision);
         if are_json {
-            // The expiry is a whole second, and each member compares it with its own clock.
-            let is_fresh = wall_ms(cluster, member) < end_ms / 1_000 * 1_000;
+            // Both ends are whole seconds, and each member compares them with its own clock.
+            let begin_ms = token.issued_ms.saturating_sub(lifetime.as_millis() as u64);
+            let is_fresh = (begin_ms / 1_000..end_ms / 1_000).contains(&(wall_ms(cluster, member) / 1_000));
             return Some(if is_fresh { caller } else { Caller::InvalidToken });
         }
+        // The clock of the issuer may have gone back by ten seconds.
+        let begin_ms = token.issued_ms.saturating_sub(10_000);
         // A simple token does not get old when other users or roles change. Each use extends its life.
         let process = (member, cluster.members[member].incarnation);
         let is_in_use =
             token.used.get(&process).is_some_and(|at| cluster.now - at <= lifetime.as_nanos() as Nanos);
         let is_valid = token.key == rules.token_keys
             && [Caller::User(token.user), Caller::OldToken(token.user)].contains(&caller)
-            && (is_in_use || wall_ms(cluster, token.issuer) <= end_ms);
+            && (is_in_use || (begin_ms..=end_ms).contains(&wall_ms(cluster, token.issuer)));
         if !is_valid {
             return Some(Caller::InvalidToken);
         }

@@ -6,8 +6,8 @@ use crate::checks::ensure::ensure;
 use crate::checks::invariants::is_quorum;
 use crate::recording::words;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
-use quorate_core::member::{LogEffect, MemberEvent};
-use quorate_core::types::{MemberId, Monotonic, Term};
+use quorate_core::member::{LogEffect, LogInput, MemberEvent, WalDone, WalWork};
+use quorate_core::types::{MemberId, Monotonic, Term, WriteNumber};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
@@ -17,6 +17,11 @@ pub(super) struct Elections {
     votes: BTreeSet<(Term, MemberId)>,
     leader_heard: Monotonic,
     has_state: bool,
+    written: WriteNumber,
+    /// The last write without the current term and vote, until a later one is durable.
+    unsynced_after: Option<WriteNumber>,
+    /// Until then, the member may wait for the outcome of its vote.
+    awaits_until: Monotonic,
 }
 
 impl Elections {
@@ -28,10 +33,35 @@ impl Elections {
         let is_recent = step.now.since(self.leader_heard) < step.raft.election_timeout;
         let has_leader = step.before.leads || (step.before.leader.is_some() && is_recent);
         self.record(step);
+        self.record_writes(step);
         self.check_campaign(step)?;
         check_term(step, has_leader)?;
         check_vote(step)?;
-        check_pre_vote(step, has_leader)
+        let is_busy = self.unsynced_after.is_some() || step.now < self.awaits_until;
+        check_pre_vote(step, has_leader, is_busy)
+    }
+
+    fn record_writes(&mut self, step: &LogStep) {
+        if (step.before.term, step.before.vote) != (step.after.term, step.after.vote) {
+            self.unsynced_after = Some(self.written);
+        }
+        if let Some(LogInput::Wal(WalDone::Durable(number))) = step.input {
+            self.unsynced_after.take_if(|before| *before < *number);
+        }
+        for effect in step.effects {
+            match effect {
+                LogEffect::Wal(WalWork::Write { number, .. }) => self.written = *number,
+                LogEffect::Send(sent)
+                    if sent.message == Message::Raft(RaftMessage::Vote { granted: true }) =>
+                {
+                    self.awaits_until = step.now + step.raft.election_timeout;
+                }
+                _ => {}
+            }
+        }
+        if step.after.leader.is_some() {
+            self.awaits_until = Monotonic::default();
+        }
     }
 
     fn record(&mut self, step: &LogStep) {
@@ -142,14 +172,19 @@ fn check_vote(step: &LogStep) -> Result<(), String> {
     Ok(())
 }
 
-fn check_pre_vote(step: &LogStep, has_leader: bool) -> Result<(), String> {
+/// `is_busy`: the member takes part in an election that may still succeed.
+fn check_pre_vote(step: &LogStep, has_leader: bool, is_busy: bool) -> Result<(), String> {
     if let Some(Envelope { term, message: Message::Raft(RaftMessage::PreVote { end }), .. }) = step.accepted()
     {
         let is_due = *term > step.before.term && *end >= step.before.last && !has_leader;
         let grant = Message::Raft(RaftMessage::PreVoteReply { granted: true });
         let grants = step.sent().any(|sent| sent.message == grant && sent.term == *term);
         let verb = if grants { "grants" } else { "rejects" };
-        ensure!(grants == is_due, "wrongly {verb} a pre-vote; {}", standing(has_leader));
+        ensure!(
+            grants == is_due || (is_busy && !grants),
+            "wrongly {verb} a pre-vote; {}",
+            standing(has_leader)
+        );
     }
     Ok(())
 }

@@ -1,20 +1,22 @@
 //! The TLS options of etcdctl.
 
 use crate::options::Options;
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use harness::client::Client;
-use std::{fs, path::Path, sync::Arc};
+use std::{fs::File, io::Read as _, path::Path, sync::Arc};
 use tokio_rustls::rustls::{
     DigitallySignedStruct, Error, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
+const PEM_BYTES_MAX: u64 = 64 << 20;
+
 pub fn connect(address: &str, options: &Options) -> Result<Client> {
     let read = |option, file: &Path| {
-        fs::read(file).with_context(|| format!("cannot read {option} {}", file.display()))
+        read_pem(file).with_context(|| format!("cannot read {option} {}", file.display()))
     };
     let mut tls = ClientTlsConfig::new();
     if let Some((cert, key)) = options.cert.as_ref().zip(options.key.as_ref()) {
@@ -29,6 +31,13 @@ pub fn connect(address: &str, options: &Options) -> Result<Client> {
         None => endpoint.tls_config(tls.with_native_roots()),
     });
     client.context("cannot use TLS; check that --cacert, --cert and --key name PEM files")
+}
+
+fn read_pem(file: &Path) -> Result<Vec<u8>> {
+    let mut pem = Vec::new();
+    let length = File::open(file)?.take(PEM_BYTES_MAX + 1).read_to_end(&mut pem)?;
+    ensure!(length as u64 <= PEM_BYTES_MAX, "the file is longer than {} MiB", PEM_BYTES_MAX >> 20);
+    Ok(pem)
 }
 
 /// For `--insecure-skip-tls-verify`.
@@ -65,8 +74,7 @@ impl ServerCertVerifier for AnyCertificate {
         Ok(HandshakeSignatureValid::assertion())
     }
 
-    #[expect(deprecated, reason = "it lacks post-quantum key exchange, which is not used here")]
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ring::default_provider().signature_verification_algorithms.supported_schemes()
+        aws_lc_rs::default_provider().signature_verification_algorithms.supported_schemes()
     }
 }

@@ -16,7 +16,8 @@ const ROW: usize = 52;
 const DECADES: [&str; 6] = ["10 s", "1 s", "100 ms", "10 ms", "1 ms", "0.1 ms"];
 const HEIGHT: usize = DECADE * (DECADES.len() - 1);
 const MEMBERS_MAX: usize = 9;
-const TICKS_MAX: f64 = 14.0;
+/// So few that labels with ten digits do not overlap.
+const TICKS_MAX: Nanos = 10;
 
 const LEGEND: &str = "<p class='layers legend'><span class=accent>answered</span><span class=bad>error or timeout</span>\
     <span class=warn>fault</span><span>Above: the latency of each request, without waits for a lock. Below: the number \
@@ -29,8 +30,11 @@ pub fn draw(
     faults: &[Fault<'_>],
     violated_at: Option<Nanos>,
 ) -> Option<String> {
-    let end = records.last().map(Record::at).filter(|end| *end > 0)?;
-    let x = |at: Nanos| (at as f64 / end as f64 * (WIDTH - 1) as f64) as usize;
+    // The times of a history may have any origin, such as 1970. A record without a time has 0.
+    let times = || records.iter().map(Record::at).filter(|at| *at > 0);
+    let (begin, end) = times().min().zip(times().max())?;
+    let length = (end - begin).max(1);
+    let x = |at: Nanos| (at.saturating_sub(begin) as f64 / length as f64 * (WIDTH - 1) as f64) as usize;
     // The first of each pair is for answered requests, and the second for errors.
     let (mut dots, mut rows) = ([BTreeSet::new(), BTreeSet::new()], BTreeMap::new());
     for operation in
@@ -46,7 +50,8 @@ pub fn draw(
     let bottom = TOP + HEIGHT + ROW * rows.len().min(MEMBERS_MAX);
     let mut svg = String::new();
     for (number, fault) in (1..).zip(faults) {
-        let (left, width) = (LEFT + x(fault.from), fault.to.map_or(0, |to| x(to - fault.from)).max(2));
+        let (left, width) =
+            (LEFT + x(fault.from), fault.to.map_or(0, |to| x(to).saturating_sub(x(fault.from))).max(2));
         svg += &format!(
             "<rect class=fault x={left} y={TOP} width={width} height={}><title>{}</title></rect><text x={} y=14>{number}</text>\n",
             bottom - TOP,
@@ -55,7 +60,7 @@ pub fn draw(
         );
     }
     svg.extend(DECADES.iter().enumerate().map(|(decade, label)| level(TOP + decade * DECADE, label)));
-    svg += &time_axis(seconds(end), bottom);
+    svg += &time_axis(begin, length, bottom);
     for (dots, tone) in dots.iter().zip(["accent", "bad"]) {
         let path: String = dots.iter().map(|(x, y)| format!("M{x} {y}h0")).collect();
         svg += &format!("<path class='dots {tone}' d='{path}'/>\n");
@@ -87,20 +92,17 @@ fn level(y: usize, label: &str) -> String {
     )
 }
 
-fn time_axis(end_s: f64, y: usize) -> String {
-    let power = 10_f64.powf((end_s / TICKS_MAX).log10().floor());
-    let step_s = power
-        * [1.0, 2.0, 5.0].into_iter().find(|factor| end_s / (power * factor) <= TICKS_MAX).unwrap_or(10.0);
-    let ticks = (0..).map(|tick| f64::from(tick) * step_s).take_while(|at_s| *at_s <= end_s);
-    let label = |at_s: f64| {
-        format!(
-            "<text x={} y={}>{} s</text>",
-            LEFT + (at_s / end_s * WIDTH as f64) as usize,
-            y + 17,
-            at_s as f32
-        )
+/// The labels are the times of the history, as in the rest of the report.
+fn time_axis(begin: Nanos, length: Nanos, y: usize) -> String {
+    let power = Nanos::pow(10, (length / TICKS_MAX).max(1).ilog10());
+    let step =
+        power * [1, 2, 5].into_iter().find(|factor| length / (power * factor) <= TICKS_MAX).unwrap_or(10);
+    let decimals = 9_usize.saturating_sub(step.ilog10() as usize);
+    let label = |at: Nanos| {
+        let x = LEFT + ((at - begin) as f64 / length as f64 * WIDTH as f64) as usize;
+        format!("<text x={x} y={}>{:.decimals$} s</text>", y + 17, seconds(at))
     };
-    ticks.map(label).collect()
+    (begin.div_ceil(step)..=(begin + length) / step).map(|tick| label(tick * step)).collect()
 }
 
 /// Errors lie on top of the answered requests. A single one stays visible.
@@ -113,4 +115,21 @@ fn bars(counts: &[[usize; 2]], most: usize, base: usize) -> String {
         failed += &format!("M{x} {}v-{above}", base - below);
     }
     format!("<path class='bars accent' d='{answered}'/><path class='bars bad' d='{failed}'/>\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_chart_spans_the_history_at_any_origin() {
+        const SECOND: Nanos = 1_000_000_000;
+        for begin in [SECOND, 1_700_000_000 * SECOND] {
+            let records = [0, 20].map(|s| Record::Healed { at: begin + s * SECOND });
+            let fault = Fault { from: begin + 5 * SECOND, to: Some(begin + 15 * SECOND), what: "kill" };
+            let svg = draw(&records, &BTreeMap::new(), &[fault], None).unwrap();
+            assert!(svg.contains("<rect class=fault x=322 y=20 width=524 "), "{svg}");
+            assert!(svg.matches(" s</text>").count() >= 10, "{svg}");
+        }
+    }
 }

@@ -1,14 +1,15 @@
 //! A file system of its own for one member: ext4 in a sparse file, mounted in a namespace. It needs root.
 
 use harness::{namespace::Namespace, prelude::*};
-use std::{fs, process::Command};
+use std::{fs, process::Command, sync::Arc};
 
 const SIZE_BYTES: u64 = 8 << 30;
 /// A member may free space right after its disk has filled, for example that of a WAL segment that did not fit.
 const FILL_ATTEMPTS: usize = 3;
 
+#[derive(Clone)]
 pub struct Disk {
-    namespace: Namespace,
+    namespace: Arc<Namespace>,
     /// The mount point.
     folder: String,
 }
@@ -18,19 +19,19 @@ impl Disk {
     pub fn insert(member: &mut Member) -> Result<Self> {
         ensure!(
             nix::unistd::geteuid().is_root(),
-            "the faults full-disk and slow-disk need root; remove them from --faults"
+            "the faults of disks need root; remove those with \"disk\" in their name from --faults"
         );
         let (image, folder) = (member.data_dir.with_extension("disk"), member.data_dir.display().to_string());
         fs::create_dir(&folder)?;
         fs::File::create(&image)?.set_len(SIZE_BYTES)?;
         programs::output(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(&image))?;
         let namespace = Namespace::create("mount", "true")?;
-        namespace
-            .run(&["mount", "-o", "loop", &image.display().to_string(), &folder])
-            .context("cannot mount a loop device; name --faults without full-disk and slow-disk")?;
+        namespace.run(&["mount", "-o", "loop", &image.display().to_string(), &folder]).context(
+            "cannot mount a loop device; name --faults without those that have \"disk\" in their name",
+        )?;
         member.set("--data-dir", &format!("{folder}/data"));
         member.wrapper = namespace.enter();
-        Ok(Self { namespace, folder })
+        Ok(Self { namespace: Arc::new(namespace), folder })
     }
 
     /// The script finds the mount point in `$0`.
@@ -71,5 +72,11 @@ impl Disk {
             r#"trap '' HUP INT TERM; fsfreeze -f "$0" && sleep {seconds} && fsfreeze -u "$0""#
         ));
         tokio::task::spawn_blocking(move || programs::output(&mut command).map(drop)).await?
+    }
+
+    /// Repeats [`Self::stall`] until the load is stopped.
+    pub fn keep_stalling(&self, length: Duration) -> Load {
+        let disk = self.clone();
+        Load::start(Pace::Clients(1, Duration::ZERO), async move |_, _| disk.stall(length).await)
     }
 }

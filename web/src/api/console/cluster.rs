@@ -4,7 +4,7 @@ use super::{
     endpoint::Served,
     reports::{self, Detail},
     stopping::Health,
-    verdict::{Evidence, explain_alarm, judge},
+    verdict::{Evidence, Verdict, explain_alarm, judge},
 };
 use crate::{
     api_error::ApiError,
@@ -14,14 +14,18 @@ use crate::{
         audit::subject::audited,
         observations::{
             json::{HexId, now_ms},
-            reports::{Report, Support},
+            reports::{Gathered, Report, Support},
         },
     },
     service::{Call, Service},
 };
 use bytes::Bytes;
 use futures::future::join;
-use quorate_core::command::{Alarm, RequestError};
+use quorate_core::{
+    command::{Alarm, Member, RequestError},
+    machine::View,
+    types::MemberId,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -41,10 +45,7 @@ async fn overview<B: Backend>(service: &Service<B>, call: &Call, is_root: bool) 
     let reports = reports::gather(service, Detail::Symptoms).await;
     let view = service.backend.current();
     let members = view.members();
-    let name = |id| {
-        let named = members.iter().find(|member| member.id == id && !member.name.is_empty());
-        named.map_or_else(|| id.to_string(), |member| member.name.clone())
-    };
+    let name = |id| name_of(&members, id);
     let status = service.backend.status();
     let scope = view.scope(call.context.caller, Bytes::new());
     let health = Health {
@@ -54,12 +55,7 @@ async fn overview<B: Backend>(service: &Service<B>, call: &Call, is_root: bool) 
         name: &name,
     };
     let leader = health.leader();
-    let unstarted =
-        members.iter().filter(|member| member.client_urls.is_empty()).map(|member| member.id).collect();
-    let alarms = view.alarms().to_vec();
-    let auto_join = service.server.options().auto_join;
-    let level = view.feature_levels().cluster();
-    let verdict = judge(&Evidence { health: &health, alarms, unstarted, is_root, auto_join, level });
+    let verdict = verdict(service, &view, &reports, is_root);
     let members = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
     let members = members.map(|(member, report)| {
         let lag = report.as_ref().ok().zip(leader);
@@ -77,7 +73,7 @@ async fn overview<B: Backend>(service: &Service<B>, call: &Call, is_root: bool) 
     });
     json!({
         "verdict": verdict,
-        "feature_level": level,
+        "feature_level": view.feature_levels().cluster(),
         "cluster": status.cluster.to_string(),
         "leader": leader.map(|(id, _)| HexId(id)),
         "revision": view.revision(),
@@ -86,6 +82,34 @@ async fn overview<B: Backend>(service: &Service<B>, call: &Call, is_root: bool) 
         "members": members.collect::<Value>(),
         "alarms": view.alarms().iter().map(alarm).collect::<Value>(),
     })
+}
+
+pub(super) fn verdict<B: Backend>(
+    service: &Service<B>,
+    view: &View<B::Reader>,
+    reports: &Gathered,
+    is_root: bool,
+) -> Verdict {
+    let members = view.members();
+    let unstarted = members.iter().filter(|member| member.client_urls.is_empty());
+    judge(&Evidence {
+        health: &Health {
+            configuration: view.configuration(),
+            reports,
+            asked: service.backend.status().raft.member,
+            name: &|id| name_of(&members, id),
+        },
+        alarms: view.alarms().to_vec(),
+        unstarted: unstarted.map(|member| member.id).collect(),
+        is_root,
+        auto_join: service.server.options().auto_join,
+        level: view.feature_levels().cluster(),
+    })
+}
+
+fn name_of(members: &[Member], id: MemberId) -> String {
+    let named = members.iter().find(|member| member.id == id && !member.name.is_empty());
+    named.map_or_else(|| id.to_string(), |member| member.name.clone())
 }
 
 fn alarm(alarm: &Alarm) -> Value {

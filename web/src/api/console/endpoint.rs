@@ -6,7 +6,7 @@ use crate::{
     api::http::{
         cross_origin,
         gateway::{error_response, json_response},
-        request_body::Body,
+        request_body::{Body, json_error},
     },
     api_error::ApiError,
     backend::{Backend, Consistency},
@@ -46,7 +46,7 @@ where
     let parse = move |body: &[u8], call: Call| {
         let body = if body.trim_ascii().is_empty() { b"{}" } else { body };
         let request: Q =
-            serde_json::from_slice(body).map_err(|error| ApiError::BadJson(error.to_string()))?;
+            serde_json::from_slice(body).map_err(|error| ApiError::BadJson(json_error(&error)))?;
         call.record.set_request(&request);
         Ok(serve(serving.clone(), request, call).boxed_local())
     };
@@ -82,7 +82,7 @@ async fn respond<B: Backend>(
         return Err(ApiError::CrossOrigin);
     }
     let call = login::call(service, path, request)?;
-    let body = Body::read_all(request, payload, service.server.limits()).await?;
+    let body = Body::read_json(request, payload, service.server.limits()).await?;
     let served = serve(&body, call.clone())?.await;
     call.record.finish(&served);
     served

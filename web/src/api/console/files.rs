@@ -7,7 +7,7 @@ use actix_web::{
     http::header::{ACCEPT, ContentEncoding, ETAG, IF_NONE_MATCH, LOCATION},
     web::{self, ServiceConfig},
 };
-use ring::digest::{self, SHA256};
+use aws_lc_rs::digest::{self, SHA256};
 use std::sync::{LazyLock, OnceLock};
 
 macro_rules! files {
@@ -28,6 +28,7 @@ const FILES: &[(&str, &str)] = &files![
     "editor.js",
     "format.js",
     "icon.svg",
+    "keyfile.js",
     "kubernetes.js",
     "kubernetes.json",
     "pages/cluster.js",
@@ -51,6 +52,7 @@ const FILES: &[(&str, &str)] = &files![
     "tree.js",
     "value.js",
     "widgets.js",
+    "writer.js",
 ];
 
 /// The page loads only its own files, talks only to its own member, cannot turn text into markup, and cannot

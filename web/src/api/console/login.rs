@@ -55,14 +55,19 @@ pub(super) fn call<B: Backend>(
     request: &HttpRequest,
 ) -> Result<Call, ApiError> {
     let mut call = gateway::anonymous_call(service, request)?;
+    let view = service.backend.current();
+    let mark_stranger = |call: &Call| {
+        let is_stranger = view.auth().is_enabled() && !matches!(call.context.caller, Caller::User(_));
+        call.connection.iter().filter(|of| !of.has_user()).for_each(|of| of.set_stranger(is_stranger));
+    };
     if path == "/login" {
+        mark_stranger(&call);
         return Ok(call);
     }
     let is_diagnosis = DIAGNOSIS.contains(&path);
     if is_early(&call) && !is_diagnosis {
         return Err(RequestError::NoLeader.into());
     }
-    let view = service.backend.current();
     let Some(token) = diagnosis_token(&call).filter(|_| is_diagnosis && view.auth().is_enabled()) else {
         return gateway::authenticate(service, request, call);
     };
@@ -71,6 +76,7 @@ pub(super) fn call<B: Backend>(
         service.server.events().failed_login(call.address(), None, WRONG_TOKEN);
     }
     call.context.caller = user.map_or(Caller::InvalidToken, Caller::User);
+    mark_stranger(&call);
     call.record.set_user(|| view.auth().name_of(user?).map(str::to_owned));
     Ok(call)
 }

@@ -105,6 +105,16 @@ fn on_own_clock(mut report: Report, asked_ms: u64, answered_ms: u64) -> Report {
     report
 }
 
+/// Asks a member how far it has applied the log.
+pub(crate) async fn applied<B: Backend>(
+    service: &Service<B>,
+    member: &Member,
+    limit: Duration,
+) -> Result<quorate_core::types::LogIndex, String> {
+    let report: Report = ask(service, member, Topic::Report { detail: Detail::Symptoms }, limit).await?;
+    Ok(quorate_core::types::LogIndex(report.applied_index))
+}
+
 /// Asks `leader` to hand over to `target`. The caller has checked the permission.
 pub(super) async fn transfer<B: Backend>(
     service: &Service<B>,
@@ -182,6 +192,7 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
         uptime_ms: now_ms.saturating_sub(unix_ms(service.server.started())),
         term: status.raft.term.0,
         leader: status.raft.leader.map(HexId),
+        leader_priority: service.server.options().leader_priority,
         commit_index: status.raft.committed.max(view.applied().index).0,
         applied_index: view.applied().index.0,
         db_bytes: status.db_bytes,

@@ -69,7 +69,6 @@ fn read<B: Backend>(backend: &B, server: &ServerContext, at_ms: u64, memory_byte
         bulk_waits: rejections.delays(Limit::LargeWrites) + rejections.delays(Limit::LongWork),
         compact_revision: backend.current().compact_revision().0,
         wal_progress,
-        leader_changes: status.raft.leader_changes,
         commit_index: status.raft.committed.0,
         db_bytes: status.db_bytes,
         memory_bytes,

@@ -43,7 +43,7 @@ impl Health<'_> {
             return verdict(false, "The voters are changing. Wait until the change has ended.");
         }
         let Some((leader, commit_index)) = self.leader() else {
-            return verdict(false, "No leader answers. Stop no member until a leader is elected.");
+            return verdict(false, "No leader answers. Stop no member until one does.");
         };
         if let Some(problem) = self.problem(self.asked, leader, commit_index) {
             return verdict(false, &format!("{} {problem}. Ask another member.", (self.name)(self.asked)));

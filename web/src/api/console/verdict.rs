@@ -1,5 +1,5 @@
-//! The verdict on the health of the cluster: a pure function of the members' reports. The console and
-//! `quorate status` only show it. docs/guides/operations.md lists the findings with their thresholds.
+//! The verdict on the health of the cluster: a pure function of the members' reports. The console, the metrics
+//! and `quorate status` only show it. docs/guides/operations.md lists the findings with their thresholds.
 
 mod availability;
 mod capacity;
@@ -10,10 +10,12 @@ mod speed;
 #[cfg(test)]
 mod tests;
 
+use crate::observe::observations::reports::{FindingLabels, VerdictFigures};
 pub(super) use availability::explain_alarm;
 pub(super) use evidence::Evidence;
 use finding::{Finding, Kind, Level};
 use serde::Serialize;
+use serde_json::{Value, json};
 use std::cmp::Reverse;
 
 #[derive(Debug, Serialize)]
@@ -25,6 +27,26 @@ pub(super) struct Verdict {
     findings: Vec<Finding>,
     /// A step that the operator has left open. It is no fault, so it does not change the level.
     reminder: Option<String>,
+}
+
+impl Verdict {
+    /// The parts without free text.
+    pub fn figures(&self) -> VerdictFigures {
+        let name = |value: Value| value.as_str().unwrap_or_default().to_owned();
+        let findings = self.findings.iter().flat_map(|found| {
+            let whole_cluster = found.members.is_empty().then(String::new);
+            found.members.iter().cloned().chain(whole_cluster).map(move |member| FindingLabels {
+                kind: name(json!(found.kind)),
+                level: name(json!(found.level)),
+                member,
+            })
+        });
+        VerdictFigures {
+            level: self.level as u8,
+            findings: findings.collect(),
+            is_upgrade_open: self.reminder.is_some(),
+        }
+    }
 }
 
 pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
@@ -39,6 +61,7 @@ pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
         speed::slow_disks(evidence),
         availability::disconnected(evidence),
         availability::one_way(evidence),
+        availability::new_connections(evidence),
         availability::lost_entries(evidence),
         speed::slow_links(evidence),
         speed::stalled_apply(evidence),

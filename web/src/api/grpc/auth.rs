@@ -2,14 +2,13 @@
 
 use crate::{
     api_error::ApiError,
-    auth::{passwords::PASSWORD_BYTES_MAX, tokens::TOKEN_KEY_BYTES},
+    auth::passwords::PASSWORD_BYTES_MAX,
     backend::{Backend, Consistency},
     observe::events::WRONG_LOGIN,
     proto::{
         authpb::{self, permission::Type},
         etcdserverpb as pb,
     },
-    runtime::random_bytes,
     service::{Call, Service},
 };
 use quorate_core::{
@@ -21,12 +20,6 @@ use quorate_core::{
 use std::sync::Arc;
 
 impl<B: Backend> Service<B> {
-    pub(crate) async fn auth_enable(&self, call: &Call) -> Result<pb::AuthEnableResponse, ApiError> {
-        let token_key = random_bytes::<TOKEN_KEY_BYTES>().to_vec();
-        let change = AuthChange::Enable { token_key: token_key.into() };
-        Ok(pb::AuthEnableResponse { header: self.change_auth(change, call).await? })
-    }
-
     pub(crate) async fn auth_disable(&self, call: &Call) -> Result<pb::AuthDisableResponse, ApiError> {
         Ok(pb::AuthDisableResponse { header: self.change_auth(AuthChange::Disable, call).await? })
     }
@@ -55,12 +48,10 @@ impl<B: Backend> Service<B> {
         let view = self.view(Consistency::Linearizable, call).await?;
         let auth = view.auth();
         let user = self.check_password(auth, &request.name, request.password, call).await?;
-        let passwords = self.server.passwords();
-        let connection = call.connection.as_ref();
         let member = self.backend.status().raft.member;
         let issuer = (member, self.backend.time_of(member));
         let token =
-            self.server.tokens().issue(passwords, auth, (&request.name, user), issuer, connection).await?;
+            self.server.tokens().issue(&self.server, auth, (&request.name, user), issuer, call).await?;
         Ok(pb::AuthenticateResponse { header: self.header(view.revision()), token })
     }
 
@@ -231,7 +222,7 @@ impl<B: Backend> Service<B> {
         Ok(pb::AuthRoleRevokePermissionResponse { header: self.change_auth(change, call).await? })
     }
 
-    async fn change_auth(
+    pub(crate) async fn change_auth(
         &self,
         change: AuthChange,
         call: &Call,

@@ -191,6 +191,7 @@ pub(crate) fn watch_request(request: pb::WatchCreateRequest) -> WatchRequest {
         watch: WatchId(request.watch_id),
         fragment: request.fragment,
         caller: Caller::Anonymous,
+        login: None,
         lacks_memory: false,
     }
 }

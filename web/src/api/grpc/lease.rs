@@ -16,6 +16,7 @@ use prost::Message as _;
 use quorate_core::knob;
 use quorate_core::{
     command::{LeaseGrant, LeaseRevoke},
+    kv::auth::AuthRevision,
     kv::lease::LeaseCall,
     machine::View,
     types::LeaseId,
@@ -73,6 +74,7 @@ impl<B: Backend> Service<B> {
         self.admit(call, false)?;
         let service = self.clone();
         let call = call.clone();
+        let login = self.login(&call);
         let responses = requests
             .map(move |request| {
                 let service = service.clone();
@@ -80,7 +82,7 @@ impl<B: Backend> Service<B> {
                 async move {
                     let request = request?;
                     let record = call.record.of_request(&request).unwrap_or_default();
-                    let response = service.keep_alive(request, &call).await;
+                    let response = service.keep_alive(request, login, &call).await;
                     record.finish(&response);
                     Ok(response?)
                 }
@@ -102,11 +104,13 @@ impl<B: Backend> Service<B> {
     async fn keep_alive(
         &self,
         request: pb::LeaseKeepAliveRequest,
+        login: Option<AuthRevision>,
         call: &Call,
     ) -> Result<pb::LeaseKeepAliveResponse, ApiError> {
         // As in etcd, the revision is from before the renewal, so the lease still exists at that revision.
         let view = self.backend.current();
         view.check_may_keep(call.context.caller, LeaseId(request.id))?;
+        view.auth().check_login(call.context.caller, login)?;
         let header = self.header(view.revision());
         let time = self.backend.lease(LeaseCall::KeepAlive(LeaseId(request.id)), call.context).await?;
         Ok(pb::LeaseKeepAliveResponse { header, id: request.id, ttl: time.map_or(0, |time| time.ttl_s) })

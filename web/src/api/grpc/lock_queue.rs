@@ -15,7 +15,7 @@ use quorate_core::knob;
 use quorate_core::{
     command::{Proposable as _, RequestError, Txn, TxnReply, encode_command},
     kv::{
-        auth::Caller,
+        auth::{AuthRevision, Caller},
         lock_queue::{Acquisition, Ownership, Waiter, WaiterEffect, WaiterInput},
         mvcc::Meter,
     },
@@ -147,6 +147,7 @@ pub(super) struct Changes<B> {
     backend: B,
     /// The caller needs permission to read the watched keys.
     caller: Caller,
+    login: Option<AuthRevision>,
     sender: WatchSender,
     receiver: WatchReceiver,
     /// Events, each with the revision that etcd would put in the header of its response.
@@ -162,11 +163,21 @@ impl<B: Backend> Changes<B> {
         let (sender, receiver) = service.backend.watch(call.context);
         let backend = service.backend.clone();
         let caller = call.context.caller;
-        Self { backend, caller, sender, receiver, events: VecDeque::new(), unread: None, taken_bytes: 0 }
+        let login = service.login(call);
+        Self {
+            backend,
+            caller,
+            login,
+            sender,
+            receiver,
+            events: VecDeque::new(),
+            unread: None,
+            taken_bytes: 0,
+        }
     }
 
     pub async fn add(&self, request: WatchRequest) -> Result<(), ApiError> {
-        let request = WatchRequest { caller: self.caller, ..request };
+        let request = WatchRequest { caller: self.caller, login: self.login, ..request };
         self.sender
             .0
             .send(WatchStreamRequest::Create(request))

@@ -4,14 +4,17 @@
 use crate::{
     api::grpc::{
         health,
-        requests::{Requests, decode, txn_fields},
+        requests::{Requests, count_fields, decode},
         responses::Responses,
         routes::{Method, Responding, Routes},
         watch::watch_responses,
     },
     api_error::ApiError,
     backend::Backend,
-    limits::permit::{ResponsePermit, WithPermit},
+    limits::{
+        LIST_ELEMENTS_MAX, UNCOUNTED_FIELDS,
+        permit::{ResponsePermit, WithPermit},
+    },
     observe::{audit::Audit, metrics::rpcs::RpcId},
     proto::etcdserverpb as pb,
     service::{Call, INLINE_FIELDS, Service},
@@ -174,20 +177,26 @@ where
             Ok(serve(service, request, call).boxed())
         };
         let service = Arc::clone(&service);
-        let may_be_long = message.len() > knob!(INLINE_FIELDS, 20) && Q::METHOD == pb::TxnRequest::METHOD;
-        let fields =
-            if may_be_long { txn_fields(&message, service.server.options().fields_max()) } else { 0 };
-        if fields <= knob!(INLINE_FIELDS, 20) {
+        let is_txn = Q::METHOD == pb::TxnRequest::METHOD;
+        let (uncounted, most) = match is_txn {
+            true => (UNCOUNTED_FIELDS.min(knob!(INLINE_FIELDS, 20)), service.server.options().fields_max()),
+            false => (LIST_ELEMENTS_MAX, LIST_ELEMENTS_MAX),
+        };
+        let fields = if message.len() > uncounted { count_fields(&message, is_txn, most) } else { 0 };
+        if fields <= uncounted {
             return begin(service, message, call);
         }
-        Ok(long_txn(service, message, fields, call, Box::new(begin)))
+        if !is_txn {
+            return Err(ApiError::BadProtobuf(format!("the request has more than {most} fields")));
+        }
+        Ok(counted_txn(service, message, fields, call, Box::new(begin)))
     }))
 }
 
 type Begin<B> = Box<dyn FnOnce(Arc<Service<B>>, Bytes, Call) -> Result<Responding, ApiError> + Send>;
 
 /// Knows no type of a message, so that it is compiled once instead of for each RPC.
-fn long_txn<B: Backend>(
+fn counted_txn<B: Backend>(
     service: Arc<Service<B>>,
     message: Bytes,
     fields: usize,
@@ -197,7 +206,7 @@ fn long_txn<B: Backend>(
     let size = (message.len(), fields);
     let serving = Arc::clone(&service);
     let serve = move |call| async move { begin(serving, message, call)?.await }.boxed();
-    Box::pin(async move { service.serve_long(call, size, serve).await })
+    Box::pin(async move { service.serve_counted(call, size, serve).await })
 }
 
 /// Authenticates the caller. The method adds each request to the audit log.

@@ -250,8 +250,8 @@ impl Requests {
     }
 }
 
-/// Counts the fields in the ops and compares of a `TxnRequest`, up to one more than `most`. Decodes nothing.
-pub(super) fn txn_fields(message: &[u8], most: usize) -> usize {
+/// Counts the fields of a request, and those in the ops of a txn, up to one more than `most`. Decodes nothing.
+pub(super) fn count_fields(message: &[u8], has_ops: bool, most: usize) -> usize {
     // Each with whether it is a txn, or else an op.
     let mut open = vec![(message, true)];
     let mut fields = 0;
@@ -263,7 +263,10 @@ pub(super) fn txn_fields(message: &[u8], most: usize) -> usize {
                 return fields;
             }
             content = &content[..content.len() - rest.len()];
-            if matches!((is_txn, field), (true, 2 | 3) | (false, 4)) && decode_varint(&mut content).is_ok() {
+            if has_ops
+                && matches!((is_txn, field), (true, 2 | 3) | (false, 4))
+                && decode_varint(&mut content).is_ok()
+            {
                 open.push((content, !is_txn));
             }
         }

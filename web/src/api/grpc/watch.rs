@@ -287,6 +287,7 @@ async fn read_requests<B: Backend>(
                     let _ = record_sender.send(record);
                 }
                 WatchStreamRequest::Create(WatchRequest {
+                    login: service.login(&call),
                     caller: service.caller(&call),
                     lacks_memory: !memory.try_add(),
                     ..convert::watch_request(create)

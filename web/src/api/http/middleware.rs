@@ -115,7 +115,8 @@ where
     }
 }
 
-/// Without `--host-whitelist`, programs may use any host name, but pages only those that no other site can own.
+/// Without `--host-whitelist`, pages may use only the host names that no other site can own. The GET of a page can look
+/// like that of a program, so this holds for all clients where a GET returns keys or settings.
 fn allows_host(options: &Options, request: &ServiceRequest, host: &str) -> bool {
     let (headers, own) = match &options.hosts {
         Hosts::Only(hosts) => return hosts.contains(host),
@@ -124,16 +125,19 @@ fn allows_host(options: &Options, request: &ServiceRequest, host: &str) -> bool 
     };
     // This path is decoded, as the router sees it.
     let path = request.match_info().as_str();
-    let is_v2 = path.starts_with("/v2/");
-    let is_page = match headers.get(ORIGIN) {
+    let is_private = ["/v2/", "/console/api", "/debug/"].iter().any(|prefix| path.starts_with(prefix));
+    let may_be_page = match headers.get(ORIGIN) {
         // Libraries for WebSocket send an origin, too.
         Some(origin) => {
             !options.cors.lists(origin) && (!request.head().upgrade() || cors::is_browser(headers))
         }
-        None => path.starts_with("/console/api") || cors::is_browser(headers) && is_v2,
+        None => is_private,
     };
     let is_address = || host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
-    !is_page || ["", "localhost"].contains(&host) || is_address() || own.contains(host)
+    !may_be_page
+        || ["", "localhost"].contains(&host)
+        || is_address()
+        || own.contains(&host.to_ascii_lowercase())
 }
 
 /// Whether a page of another site tries to use the browser's place in the network, or its certificate. As in

@@ -3,7 +3,8 @@
 use crate::{
     api_error::ApiError,
     limits::{
-        Limits, PROGRESS_BYTES,
+        Limits, PROGRESS_BYTES, UNCOUNTED_BYTES, UNCOUNTED_FIELDS,
+        connection::Connection,
         pool::{Pool, Reservation},
     },
 };
@@ -14,8 +15,33 @@ use std::sync::Arc;
 
 /// JSON and forms are larger than the message they describe; base64 alone adds a third.
 const TEXT_FACTOR: usize = 2;
-/// A body up to this size never waits, as a connection has only one, and a buffer of this size anyway.
-const BUFFERED_BYTES: usize = 128 << 10;
+/// A body up to this size never waits, as a connection has only one, and a buffer of this size anyway. That of a
+/// stranger counts earlier, because anybody can open many connections.
+pub(super) const BUFFERED_BYTES: usize = 128 << 10;
+/// The memory that a string in a list needs once it is parsed, apart from its text.
+const ELEMENT_BYTES: usize = 100;
+/// An error of the parser may quote a whole string of the request. Only its two ends are kept, each of this length.
+const QUOTED_BYTES: usize = 200;
+
+/// Whether the body may be large enough to count in a share.
+pub(crate) fn may_be_counted(request: &HttpRequest) -> bool {
+    announced_bytes(request).is_none_or(|bytes| bytes > UNCOUNTED_BYTES)
+}
+
+fn announced_bytes(request: &HttpRequest) -> Option<usize> {
+    let length = request.headers().get(CONTENT_LENGTH).filter(|_| !request.head().upgrade());
+    length?.to_str().ok()?.parse().ok()
+}
+
+/// Describes invalid JSON briefly.
+pub(crate) fn json_error(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    if text.len() <= 2 * QUOTED_BYTES {
+        return text;
+    }
+    let [front, back] = [QUOTED_BYTES, text.len() - QUOTED_BYTES].map(|at| text.floor_char_boundary(at));
+    format!("{}...{}", &text[..front], &text[back..])
+}
 
 /// Receives a body within the limits on bytes and time. While it waits for memory, TCP holds the client back.
 pub(crate) struct Body<'a> {
@@ -31,7 +57,7 @@ pub(crate) struct Body<'a> {
     progress_bytes: usize,
 }
 
-struct Reserved(BytesMut, #[expect(dead_code, reason = "held for its drop")] Reservation);
+struct Reserved(Bytes, #[expect(dead_code, reason = "held for its drop")] Reservation);
 
 impl AsRef<[u8]> for Reserved {
     fn as_ref(&self) -> &[u8] {
@@ -62,7 +88,29 @@ impl<'a> Body<'a> {
         while body.read_more().await? {}
         let Some(mut reserved) = body.reserved else { return Ok(body.bytes.freeze()) };
         reserved.resize(2 * body.bytes.len());
-        Ok(Bytes::from_owner(Reserved(body.bytes, reserved)))
+        Ok(Bytes::from_owner(Reserved(body.bytes.freeze(), reserved)))
+    }
+
+    /// As [`Self::read_all`], for JSON that serde parses into structs. The elements of its lists count, too.
+    pub async fn read_json(
+        request: &'a HttpRequest,
+        payload: Payload,
+        limits: &'a Arc<Limits>,
+    ) -> Result<Bytes, ApiError> {
+        let body = Self::read_all(request, payload, limits).await?;
+        // The control character DEL is no element, but an error would quote it with six bytes.
+        let elements = memchr::memchr2_iter(b',', 0x7f, &body).count();
+        let most = limits.options.fields_max();
+        if elements > most {
+            return Err(ApiError::BadJson(format!(
+                "the request has more than {most} values; send fewer at once"
+            )));
+        }
+        if elements <= UNCOUNTED_FIELDS {
+            return Ok(body);
+        }
+        let parsed = limits.claim(Pool::Txns, request.conn_data()).wait_for(elements * ELEMENT_BYTES).await;
+        Ok(Bytes::from_owner(Reserved(body, parsed)))
     }
 
     /// Waits for the next bytes; returns `false` at the end of the body.
@@ -91,12 +139,18 @@ impl<'a> Body<'a> {
         if bytes > most {
             return Err(ApiError::ReceivedTooLarge { bytes: bytes as u64, limit });
         }
-        if bytes > BUFFERED_BYTES && self.reserved.is_none() {
-            let length =
-                self.request.headers().get(CONTENT_LENGTH).filter(|_| !self.request.head().upgrade());
-            let length = length.and_then(|length| length.to_str().ok()?.parse().ok()).unwrap_or(most);
-            let length = length.clamp(bytes, most);
-            self.reserved = Some(claim().wait_for(length).await);
+        let connection = self.request.conn_data();
+        let is_stranger = connection.is_some_and(Connection::is_stranger);
+        if bytes > if is_stranger { UNCOUNTED_BYTES } else { BUFFERED_BYTES } && self.reserved.is_none() {
+            let length = announced_bytes(self.request).unwrap_or(most).clamp(bytes, most);
+            let mut reserved = claim();
+            if !reserved.try_resize(length) {
+                // The buffers of the connection fill while it waits.
+                let buffers = || self.limits.claim(Pool::Calls, connection).or_reject(2 * BUFFERED_BYTES);
+                let _buffers = is_stranger.then(buffers).transpose()?;
+                reserved = reserved.wait_for(length).await;
+            }
+            self.reserved = Some(reserved);
             self.patience = None;
             self.bytes.reserve(length - self.bytes.len());
         }

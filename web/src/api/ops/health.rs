@@ -1,7 +1,7 @@
 //! Health checks: `/health`, `/livez` and `/readyz`.
 
 use crate::{
-    api::http::{plain_text::text, query::pairs},
+    api::http::{plain_text::text, query::parameters},
     api_error::ApiError,
     backend::{Backend, Consistency, Context},
     service::Service,
@@ -20,7 +20,7 @@ use std::fmt::Write as _;
 
 /// Returns the values of a query parameter in order.
 fn parameter(request: &HttpRequest, name: &str) -> Vec<String> {
-    let named = pairs(request.query_string().as_bytes()).filter(|(key, _)| key == name);
+    let named = parameters(request.query_string().as_bytes(), std::slice::from_ref(&name));
     named.map(|(_, value)| String::from_utf8_lossy(&value).into_owned()).collect()
 }
 

@@ -2,7 +2,11 @@
 //! and state for each request. Names and meanings are etcd's; metrics of etcd that have no exact counterpart
 //! in Quorate are not exported.
 
-use crate::{api::http::gzip, backend::Backend, service::Service};
+use crate::{
+    api::{console::scraped, http::gzip},
+    backend::Backend,
+    service::Service,
+};
 use actix_web::{HttpRequest, HttpResponse, http::header::ContentEncoding};
 use prometheus_client::{
     encoding::text::encode_registry,
@@ -19,11 +23,12 @@ use std::fmt::Write as _;
 /// etcd's only format. OpenMetrics would add suffixes to some names.
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-pub(super) fn response<B: Backend>(service: &Service<B>, request: &HttpRequest) -> HttpResponse {
-    let text = text(service);
+pub(super) async fn response<B: Backend>(service: Service<B>, request: HttpRequest) -> HttpResponse {
+    scraped::renew(&service).await;
+    let text = text(&service);
     let mut response = HttpResponse::Ok();
     response.content_type(PROMETHEUS);
-    if gzip::is_accepted(request) {
+    if gzip::is_accepted(&request) {
         return response.insert_header(ContentEncoding::Gzip).body(gzip::compressed(&text));
     }
     response.body(text)
@@ -176,6 +181,7 @@ fn current_values<B: Backend>(service: &Service<B>) -> Registry {
         vec![("alarm_type", alarm.kind.etcd_name().to_owned()), ("server_id", alarm.member.to_string())]
     });
     family("etcd_debugging_server_alarms", "Active alarms", alarms.collect());
+    scraped::register(&service.server, &mut registry);
     registry
 }
 

@@ -35,7 +35,7 @@ use quorate_core::{
     },
 };
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 const AUTH: &str = "/v2/auth";
 
@@ -50,14 +50,11 @@ pub(super) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
 
 /// The error for a client that [`is_guarded`] excludes.
 const GUARDED: &str = "v3 authentication is enabled, so the v2 API needs the password of a v3 user with the \
-                       role root; to admit others, enable v2 authentication or start the members with \
-                       --enable-v2=true";
+                       role root; to admit others, start the members with --enable-v2=true";
 
 /// Whether the v2 API serves only v3 users with the role `root` in this state. See [`V2Access::Guarded`].
 pub(super) fn is_guarded<B: Backend>(service: &Service<B>, view: &View<B::Reader>) -> bool {
-    service.server.options().v2 == V2Access::Guarded
-        && view.auth().is_enabled()
-        && !view.v2_auth().is_enabled()
+    service.server.options().v2 == V2Access::Guarded && view.auth().is_enabled()
 }
 
 /// Whether the request may use the v2 API. If it is guarded, checks name and password of a v3 user.
@@ -81,7 +78,7 @@ async fn is_admitted<B: Backend>(
     Ok(false)
 }
 
-/// The v3 user of a request that [`root`] has accepted in the same state. Users of v2 do not exist in v3.
+/// The v3 user of a request that [`root`] or [`permitted`] has accepted in the same state. Users of v2 do not exist in v3.
 pub(super) fn v3_caller<B: Backend>(service: &Service<B>, view: &View<B::Reader>, call: &Call) -> v3::Caller {
     match call.token.as_deref().filter(|_| is_guarded(service, view)).and_then(basic) {
         Some((name, _)) => view.auth().caller(&name, view.auth().revision()),
@@ -91,12 +88,16 @@ pub(super) fn v3_caller<B: Backend>(service: &Service<B>, view: &View<B::Reader>
 
 /// Authenticates a request against the users of a state; returns `None` if the credentials are wrong. A
 /// request without credentials is authenticated as the user in its certificate's common name, or else as a
-/// guest. While authentication is disabled, all callers are guests.
-pub(super) async fn caller<B: Backend>(
+/// guest. While authentication is disabled, all callers are guests. The request must have passed [`is_admitted`].
+async fn caller<B: Backend>(
     service: &Service<B>,
-    auth: Auth<'_>,
+    view: &View<B::Reader>,
     call: &Call,
 ) -> Result<Option<Caller>, RequestError> {
+    let auth = view.v2_auth();
+    if is_guarded(service, view) {
+        return Ok(Some(user_named(auth, ROOT).unwrap_or(Caller::Guest)));
+    }
     let credentials =
         call.token.as_deref().filter(|credentials| !credentials.is_empty() && auth.is_enabled());
     let Some(credentials) = credentials else {
@@ -120,8 +121,12 @@ pub(super) async fn caller<B: Backend>(
 }
 
 fn certificate_user(auth: Auth<'_>, call: &Call) -> Option<Caller> {
-    let name = call.connection.as_ref()?.user().filter(|_| auth.is_enabled())?;
-    auth.user(name).map(|user| Caller::User { name: name.to_owned(), password_set: user.password_set })
+    user_named(auth, call.connection.as_ref()?.user()?)
+}
+
+fn user_named(auth: Auth<'_>, name: &str) -> Option<Caller> {
+    let user = auth.is_enabled().then(|| auth.user(name))??;
+    Some(Caller::User { name: name.to_owned(), password_set: user.password_set })
 }
 
 /// Returns the caller if it has access to the key.
@@ -138,7 +143,7 @@ pub(super) async fn permitted<B: Backend>(
         return Err(Error::of_request(ErrorCode::Unauthorized, GUARDED.into()));
     }
     let auth = view.v2_auth();
-    let caller = caller(service, auth, call).await.map_err(failed)?;
+    let caller = caller(service, view, call).await.map_err(failed)?;
     caller.filter(|caller| auth.permits(caller, path, access)).ok_or_else(Error::unauthorized)
 }
 
@@ -153,7 +158,7 @@ pub(super) async fn root<B: Backend>(
         return Err(ErrorMessage(StatusCode::UNAUTHORIZED, GUARDED.into()));
     }
     let auth = view.v2_auth();
-    let caller = caller(service, auth, call).await.map_err(counted)?;
+    let caller = caller(service, view, call).await.map_err(counted)?;
     caller.filter(|caller| auth.is_root(caller)).ok_or_else(|| AuthError::Unauthorized.into())
 }
 
@@ -221,14 +226,21 @@ async fn serve<B: Backend>(
         return read_auth(auth, target);
     }
     let is_put = request.method() == Method::PUT;
+    // The body holds the memory of the change until the response.
+    let body = match target {
+        Target::User(_) | Target::Role(_) if is_put => {
+            Body::read_json(request, payload, service.server.limits()).await?
+        }
+        _ => Default::default(),
+    };
     let change = match target {
         Target::Enable if is_put => AuthChange::Enable,
         Target::Enable => AuthChange::Disable,
         Target::User(name) if is_put => {
-            user_change(service, name, read(service, request, payload).await?, request.conn_data()).await?
+            user_change(service, name, parse(&body)?, request.conn_data()).await?
         }
         Target::User(name) => AuthChange::DeleteUser(name.into()),
-        Target::Role(name) if is_put => role_change(name, read(service, request, payload).await?)?,
+        Target::Role(name) if is_put => role_change(name, parse(&body)?)?,
         Target::Role(name) => AuthChange::DeleteRole(name.into()),
         Target::Users | Target::Roles => unreachable!("lists are read-only"),
     };
@@ -236,8 +248,12 @@ async fn serve<B: Backend>(
     if is_put && let Target::User(name) | Target::Role(name) = target {
         SizeLimit::V2_USERS.check(auth.user_bytes(name) + auth.role_bytes(name)).map_err(ApiError::from)?;
     }
-    let changed = service.propose(V2AuthChange(change, caller), bytes, call).await;
-    let changed = changed.map_err(|error| service.server.counted(error, request.conn_data()))??;
+    let closes = matches!(change, AuthChange::Enable) && !auth.is_enabled();
+    let propose = async {
+        let changed = service.propose(V2AuthChange(change, caller), bytes, call).await;
+        Ok::<_, ErrorMessage>(changed.map_err(|error| service.server.counted(error, request.conn_data()))??)
+    };
+    let changed = service.close_everywhere(closes, propose).await?;
     let status = |is_new| if is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok(match (changed, target) {
         (Changed::User { is_new, roles }, Target::User(user)) => {
@@ -288,17 +304,11 @@ fn read_auth(auth: Auth<'_>, target: Target<'_>) -> Result<HttpResponse, ErrorMe
 }
 
 /// As in etcd, parses the first JSON value of the body and ignores the content type.
-async fn read<B: Backend, T: DeserializeOwned>(
-    service: &Service<B>,
-    request: &HttpRequest,
-    payload: Payload,
-) -> Result<T, ErrorMessage> {
-    let body = Body::read_all(request, payload, service.server.limits()).await?;
+fn parse<T: DeserializeOwned + Default>(body: &[u8]) -> Result<T, ErrorMessage> {
     // Only an object is valid, but serde would also accept a list of its fields.
-    let first = serde_json::Deserializer::from_slice(&body).into_iter::<Option<Map<String, Value>>>().next();
-    let parsed = first
-        .and_then(Result::ok)
-        .and_then(|fields| T::deserialize(Value::Object(fields.unwrap_or_default())).ok());
+    let is_object = matches!(body.trim_ascii_start().first(), Some(b'{' | b'n'));
+    let parsed =
+        is_object.then(|| or_default(&mut serde_json::Deserializer::from_slice(body)).ok()).flatten();
     parsed.ok_or_else(|| ErrorMessage::bad_request("Invalid JSON in request body."))
 }
 

@@ -27,7 +27,9 @@ impl From<ApiError> for ErrorMessage {
             ApiError::Request(RequestError::PeerUrlExists) => {
                 Self(StatusCode::CONFLICT, "membership: peerURL exists".into())
             }
-            ApiError::BadMemberUrls | ApiError::UnixPeerUrl => Self::bad_request(error.reply().text),
+            ApiError::BadMemberUrls | ApiError::UnixPeerUrl | ApiError::BadJson(_) => {
+                Self::bad_request(error.reply().text)
+            }
             _ => Self(StatusCode::INTERNAL_SERVER_ERROR, error.reply().text.into()),
         }
     }

@@ -1,6 +1,6 @@
 //! Parses v2 requests from their query and form, with etcd's checks in etcd's order.
 
-use crate::api::http::query::pairs;
+use crate::api::http::query::parameters;
 use actix_web::{
     http::{Method, header::HeaderValue},
     mime::{self, Mime},
@@ -15,7 +15,25 @@ use std::{borrow::Cow, collections::BTreeMap};
 /// Parameters by name. Of several values the first counts, and the body comes before the query. Values may
 /// contain any bytes.
 #[derive(Debug, Default)]
-pub(super) struct Form(BTreeMap<String, Bytes>);
+pub(super) struct Form(BTreeMap<&'static str, Bytes>);
+
+/// The form keeps only these.
+const PARAMETERS: [&str; 14] = [
+    "dir",
+    "noValueOnSuccess",
+    "prevExist",
+    "prevIndex",
+    "prevValue",
+    "quorum",
+    "recursive",
+    "refresh",
+    "sorted",
+    "stream",
+    "ttl",
+    "value",
+    "wait",
+    "waitIndex",
+];
 
 /// Stands for a value that is not UTF-8, and is invalid in every field that expects text.
 const NO_TEXT: &str = "\u{fffd}";
@@ -48,7 +66,7 @@ pub(super) enum Operation {
 /// [`ErrorCode::InvalidForm`] for an invalid escape or a path that is not UTF-8, because lossy decoding could
 /// make two paths equal.
 pub(super) fn percent_decoded(text: &str) -> Result<String, Error> {
-    check_escapes(text)?;
+    check_escapes(text.as_bytes())?;
     let decoded = percent_decode_str(text).decode_utf8();
     decoded.map(Cow::into_owned).map_err(|_| error(ErrorCode::InvalidForm, "keys must be valid UTF-8"))
 }
@@ -81,15 +99,21 @@ pub(super) fn request_bytes(request: &Request) -> usize {
 }
 
 /// Returns the first invalid escape: `%` without two hexadecimal digits.
-fn bad_escape(encoded: &str) -> Option<&str> {
+fn bad_escape(encoded: &[u8]) -> Option<String> {
+    const CHARS: usize = 3;
     let is_bad = |at: &usize| {
-        !encoded.as_bytes().get(at + 1..at + 3).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+        !encoded.get(at + 1..at + CHARS).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
     };
-    let at = encoded.match_indices('%').map(|(at, _)| at).find(is_bad)?;
-    Some(encoded[at..].char_indices().nth(3).map_or(&encoded[at..], |(end, _)| &encoded[at..at + end]))
+    let rest = &encoded[memchr::memchr_iter(b'%', encoded).find(is_bad)?..];
+    Some(
+        String::from_utf8_lossy(&rest[..rest.len().min(CHARS * size_of::<char>())])
+            .chars()
+            .take(CHARS)
+            .collect(),
+    )
 }
 
-fn check_escapes(encoded: &str) -> Result<(), Error> {
+fn check_escapes(encoded: &[u8]) -> Result<(), Error> {
     let reject = |escape| Error::of_request(ErrorCode::InvalidForm, format!("invalid URL escape {escape:?}"));
     bad_escape(encoded).map_or(Ok(()), |escape| Err(reject(escape)))
 }
@@ -99,15 +123,15 @@ impl Form {
     /// [`ErrorCode::InvalidForm`] for an invalid escape, and for a semicolon, which some programs treat like
     /// `&`.
     pub(super) fn read(query: &str, body: &[u8]) -> Result<Self, Error> {
-        for encoded in [String::from_utf8_lossy(body), query.into()] {
-            if encoded.contains(';') {
+        let mut values = BTreeMap::new();
+        for encoded in [body, query.as_bytes()] {
+            if encoded.contains(&b';') {
                 return Err(error(ErrorCode::InvalidForm, "invalid semicolon separator in query"));
             }
-            check_escapes(&encoded)?;
-        }
-        let mut values = BTreeMap::new();
-        for (name, value) in pairs(body).chain(pairs(query.as_bytes())) {
-            values.entry(name).or_insert(value);
+            check_escapes(encoded)?;
+            for (name, value) in parameters(encoded, &PARAMETERS) {
+                values.entry(name).or_insert(value);
+            }
         }
         Ok(Self(values))
     }

@@ -3,7 +3,7 @@
 use crate::{
     api::{
         http::plain_text::{method_not_allowed, text},
-        http::request_body::Body,
+        http::request_body::{Body, json_error},
         v2::{
             auth, calls,
             error_message::{ErrorMessage, respond_audited},
@@ -181,6 +181,6 @@ async fn read<B: Backend>(
         let text = format!("Bad Content-Type {kind}, accept application/json");
         return Err(ErrorMessage(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
-    let body = Body::read_all(request, payload, service.server.limits()).await?;
-    serde_json::from_slice(&body).map_err(|error| ErrorMessage::bad_request(error.to_string()))
+    let body = Body::read_json(request, payload, service.server.limits()).await?;
+    serde_json::from_slice(&body).map_err(|error| ErrorMessage::bad_request(json_error(&error)))
 }

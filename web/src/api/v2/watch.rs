@@ -23,7 +23,10 @@ use crate::{
 use actix_web::{HttpResponse, http::StatusCode};
 use bytes::Bytes;
 use futures::stream;
-use quorate_core::v2::{Access, Caller, Error, Event, WatchPoint};
+use quorate_core::{
+    kv::auth::{self as v3, AuthRevision},
+    v2::{Access, Caller, Error, Event, WatchPoint},
+};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -35,8 +38,8 @@ pub(super) struct Watcher<B> {
     point: WatchPoint,
     /// The caller and its access. The stream ends if the permission is revoked.
     access: (Caller, Access),
-    /// See [`auth::is_guarded`]. The stream ends if this changes to `true`.
-    is_guarded: bool,
+    /// While the API [is guarded](auth::is_guarded), the stream ends unless this is still the login of a root.
+    v3_login: (v3::Caller, AuthRevision),
     /// Index of the next possible event.
     from: u64,
     stream: bool,
@@ -74,7 +77,9 @@ impl<B: Backend> Watcher<B> {
         (point, from, stream): (WatchPoint, u64, bool),
         access: Access,
     ) -> Result<(u64, Self), Error> {
-        let caller = auth::permitted(service, &service.backend.current(), &call, &point.path, access).await?;
+        let checked = service.backend.current();
+        let caller = auth::permitted(service, &checked, &call, &point.path, access).await?;
+        let v3_login = (auth::v3_caller(service, &checked, &call), checked.auth().revision());
         service.server.metrics().counters.v2_watch_requests.inc();
         service.count(keys(&point), Outcome::Read(0), &call);
         let changes = service.backend.v2_changes();
@@ -89,7 +94,7 @@ impl<B: Backend> Watcher<B> {
             call,
             point,
             access: (caller, access),
-            is_guarded: auth::is_guarded(service, &view),
+            v3_login,
             from,
             stream,
             changes,
@@ -122,7 +127,9 @@ impl<B: Backend> Watcher<B> {
         loop {
             self.changes.borrow_and_update();
             let view = self.service.backend.current();
-            let is_shut_out = auth::is_guarded(&self.service, &view) && !self.is_guarded;
+            let (caller, login) = self.v3_login;
+            let is_shut_out = auth::is_guarded(&self.service, &view)
+                && view.auth().check_root(caller).and(view.auth().check_login(caller, Some(login))).is_err();
             match view.v2_next_event(&self.point, &mut self.from) {
                 Ok(Some(_)) if is_shut_out => return None,
                 Ok(Some(_)) if !view.v2_auth().permits(&self.access.0, &self.point.path, self.access.1) => {

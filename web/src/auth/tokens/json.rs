@@ -3,12 +3,11 @@
 
 use crate::{
     api_error::ApiError,
-    auth::tokens::keys::{self, Keys, SignMethod},
+    auth::tokens::keys::{Keys, SignMethod},
     runtime::wall_time,
 };
-use jsonwebtoken::{DecodingKey, EncodingKey, Header, Validation};
+use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use quorate_core::kv::auth::AuthRevision;
-use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use serde::{Deserialize, Deserializer};
 use serde_json::json;
 use std::{
@@ -47,10 +46,7 @@ impl Claims {
 /// Issues tokens with a private key and checks them with public keys.
 pub struct JsonTokens {
     ttl: Duration,
-    signing: Option<EncodingKey>,
-    /// A token is valid if it fits any of these keys.
-    checking: Vec<DecodingKey>,
-    validation: Validation,
+    keys: Keys,
     /// Claims of remembered tokens, by digest of the token.
     verified: Mutex<HashMap<[u8; SHA256_OUTPUT_LEN], Arc<Claims>>>,
 }
@@ -59,7 +55,7 @@ impl fmt::Debug for JsonTokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JsonTokens")
             .field("ttl", &self.ttl)
-            .field("method", &self.validation.algorithms)
+            .field("method", &self.keys.method)
             .finish_non_exhaustive()
     }
 }
@@ -71,23 +67,17 @@ impl JsonTokens {
     /// # Errors
     /// The key that is missing or invalid, and the reason.
     pub fn new(method: SignMethod, ttl: Duration, private: &[u8], public: &[u8]) -> Result<Self, String> {
-        super::signatures::install();
-        let Keys { signing, checking } = keys::read(method, private, public)?;
-        let mut validation = Validation::new(method.0);
-        // `Claims` checks the expiry. etcd requires no other claims.
-        validation.validate_exp = false;
-        validation.validate_aud = false;
-        validation.required_spec_claims.clear();
-        Ok(Self { ttl, signing, checking, validation, verified: Mutex::default() })
+        Ok(Self { ttl, keys: Keys::read(method, private, public)?, verified: Mutex::default() })
     }
 
     /// Issues a token for a user at the current auth revision.
     pub(super) fn issue(&self, name: &str, revision: AuthRevision) -> Result<String, ApiError> {
-        let key = self.signing.as_ref().ok_or(ApiError::VerifyOnly)?;
-        let end = wall_time() + self.ttl;
-        let claims = json!({ "username": name, "revision": revision.0, "exp": seconds(end).floor() as u64 });
-        let header = Header::new(self.validation.algorithms[0]);
-        Ok(jsonwebtoken::encode(&header, &claims, key).expect("the key was validated"))
+        // Without a beginning, a boot with the clock behind would revive all expired tokens. The expiry lets
+        // the clock of another member be one TTL ahead, so it may be as far behind.
+        let now = wall_time();
+        let [begin, end] = [now - self.ttl, now + self.ttl].map(|at| seconds(at).floor() as u64);
+        let claims = json!({ "username": name, "revision": revision.0, "nbf": begin, "exp": end });
+        self.keys.sign(&claims).ok_or(ApiError::VerifyOnly)
     }
 
     /// Returns the user name and auth revision of a token, or `None` if it is invalid or expired.
@@ -109,9 +99,7 @@ impl JsonTokens {
         if let Some(claims) = verified().get(&tag) {
             return Some(Arc::clone(claims));
         }
-        let token = str::from_utf8(token).ok()?;
-        let decode = |key| jsonwebtoken::decode::<Claims>(token, key, &self.validation).ok();
-        let claims = Arc::new(self.checking.iter().find_map(decode)?.claims);
+        let claims = Arc::new(self.keys.verify::<Claims>(str::from_utf8(token).ok()?)?);
         let mut verified = verified();
         if verified.len() >= REMEMBERED_MAX {
             verified.clear();
@@ -136,6 +124,7 @@ mod tests {
     const P256: &[u8] = include_bytes!("../../../tests/keys/p256.pem");
     const P256_PUBLIC: &[u8] = include_bytes!("../../../tests/keys/p256-public.pem");
     const P384: &[u8] = include_bytes!("../../../tests/keys/p384.pem");
+    const P521: &[u8] = include_bytes!("../../../tests/keys/p521.pem");
     const ED25519: &[u8] = include_bytes!("../../../tests/keys/ed25519.pem");
     const ED25519_PUBLIC: &[u8] = include_bytes!("../../../tests/keys/ed25519-public.pem");
     const TTL: Duration = Duration::from_secs(60);
@@ -158,7 +147,9 @@ mod tests {
             ("PS384", RSA, &[]),
             ("PS512", RSA, &[]),
             ("ES256", P256, P256_PUBLIC),
+            ("ES256", include_bytes!("../../../tests/keys/p256-keytool.pem"), P256_PUBLIC),
             ("ES384", P384, &[]),
+            ("ES512", P521, include_bytes!("../../../tests/keys/p521-public.pem")),
             ("EdDSA", ED25519, ED25519_PUBLIC),
             ("HS256", b"secret\n", &[]),
             ("HS384", b"secret", b"of no meaning"),
@@ -178,6 +169,16 @@ mod tests {
             let forged = [&token[..last], if token.ends_with("AA") { "BA" } else { "AA" }].concat();
             assert_eq!(checker.read(forged.as_bytes()), None, "{method}");
         }
+    }
+
+    #[test]
+    fn a_token_is_invalid_on_a_clock_that_is_far_behind() {
+        let tokens = tokens("HS256", b"secret", &[]).expect("a secret");
+        let token = tokens.issue("alice", AuthRevision(7)).expect("signed");
+        let claims = tokens.claims(token.as_bytes()).expect("verified");
+        let now = seconds(SystemTime::now());
+        assert!(claims.are_valid_at(now - 30.0));
+        assert!(!claims.are_valid_at(now - 3_600.0));
     }
 
     #[test]
@@ -228,6 +229,7 @@ mod tests {
                 "priv-key must contain a private key for RS256 in PEM format: the file has no private key",
             ),
             ("RS256", &[], P256_PUBLIC, "pub-key must contain 1 to"),
+            ("ES512", P384, &[], "priv-key must contain a private key for ES512 in PEM"),
             ("ES384", &[], P256_PUBLIC, "pub-key must contain 1 to"),
             ("ES256", &[], &many, "pub-key must contain 1 to 8 public keys"),
             ("EdDSA", &[], b"text", "pub-key must contain 1 to"),
@@ -245,8 +247,8 @@ mod tests {
         let sign = |header: &str, claims: serde_json::Value| {
             let message =
                 [header, &claims.to_string()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
-            let tag = ring::hmac::sign(
-                &ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"secret"),
+            let tag = aws_lc_rs::hmac::sign(
+                &aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, b"secret"),
                 message.as_bytes(),
             );
             format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(tag))

@@ -5,12 +5,12 @@
 //! Each use extends the token's lifetime, but only on the member that receives the request.
 
 use crate::runtime;
+use aws_lc_rs::{hmac, rand::SystemRandom};
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use quorate_core::{
     kv::auth::{Auth, AuthRevision, User, UserId},
     types::{MemberId, WallMs},
 };
-use ring::{hmac, rand::SystemRandom};
 use std::{
     collections::HashMap,
     sync::{Mutex, PoisonError},
@@ -20,6 +20,8 @@ use std::{
 /// Number of tokens whose latest use is remembered. At this number all uses are forgotten, and tokens older
 /// than the TTL expire.
 pub(crate) const REMEMBERED_MAX: usize = 65_536;
+/// A member knows the clock of another one only from a message, which took some time.
+const AHEAD_MS_MAX: u64 = 10_000;
 /// Size of the signature: HMAC with SHA-256.
 const TAG_BYTES: usize = 32;
 /// Size of user id, auth revision, member id and milliseconds since 1970.
@@ -72,7 +74,11 @@ impl SimpleTokens {
             [0, 8, 16, 24].map(|at| u64::from_le_bytes(body[at..at + 8].try_into().expect("eight bytes")));
         let known =
             auth.user_of(UserId(user)).filter(|known| AuthRevision(revision) >= known.password_since)?;
-        let age = Duration::from_millis(time_of(MemberId(issuer)).0.saturating_sub(since_ms));
+        let now_ms = time_of(MemberId(issuer)).0;
+        // After a boot with the clock behind, tokens of any age seem to come from the future.
+        let is_ahead = since_ms.saturating_sub(now_ms) > AHEAD_MS_MAX;
+        let age =
+            if is_ahead { Duration::MAX } else { Duration::from_millis(now_ms.saturating_sub(since_ms)) };
         self.is_fresh(tag.try_into().ok()?, age).then_some(known.id)
     }
 
@@ -93,5 +99,33 @@ impl SimpleTokens {
 
     fn key(&self, auth: &Auth) -> hmac::Key {
         self.own_key.clone().unwrap_or_else(|| hmac::Key::new(hmac::HMAC_SHA256, auth.token_key()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expired_token_stays_invalid_after_a_boot_with_the_clock_behind() {
+        const ISSUED_MS: u64 = 10_000_000;
+        let user =
+            User { id: UserId(1), password_hash: None, password_since: AuthRevision(1), roles: [].into() };
+        let auth = Auth::imported(true, AuthRevision(1), [], [("ann".into(), user)]);
+        for (now_ms, is_valid) in [
+            (ISSUED_MS, true),
+            (ISSUED_MS - 500, true),
+            (ISSUED_MS + 61_000, false),
+            (ISSUED_MS - 60_000, false),
+        ] {
+            let tokens = SimpleTokens::with_own_key(Duration::from_secs(60));
+            let token =
+                tokens.issue(&auth, auth.user("ann").expect("imported"), MemberId(1), WallMs(ISSUED_MS));
+            assert_eq!(
+                tokens.user(&auth, token.as_bytes(), |_| WallMs(now_ms)).is_some(),
+                is_valid,
+                "{now_ms}"
+            );
+        }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct Ranking {
     pub clients: Vec<Row>,
 }
 
-/// Members count over different spans, so each computes its own rates.
+/// Each member computes its own rates, because the spans of members differ if their clocks do.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Row {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, OnceLock},
+    sync::{Arc, MutexGuard, OnceLock, PoisonError},
     time::Instant,
 };
 use tokio::sync::Mutex;
@@ -32,6 +32,7 @@ pub(crate) struct Report {
     pub uptime_ms: u64,
     pub term: u64,
     pub leader: Option<HexId>,
+    pub leader_priority: u8,
     pub commit_index: u64,
     pub applied_index: u64,
     pub db_bytes: i64,
@@ -122,6 +123,37 @@ pub(crate) struct Reports {
     pub ask: OnceLock<AskMember>,
     /// The last reports with each kind of detail. The lock is held while they are gathered.
     pub last: [Mutex<Option<Dated>>; 8],
+    scraped: std::sync::Mutex<Scraped>,
+}
+
+impl Reports {
+    pub fn scraped(&self) -> MutexGuard<'_, Scraped> {
+        self.scraped.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The verdict for the metrics.
+#[derive(Default)]
+pub(crate) struct Scraped {
+    /// The time at which a scrape has last asked for a new verdict.
+    pub asked: Option<Instant>,
+    pub last: Option<(Instant, VerdictFigures)>,
+}
+
+#[derive(Clone)]
+pub(crate) struct VerdictFigures {
+    /// As the exit code of `quorate status`.
+    pub level: u8,
+    pub findings: Vec<FindingLabels>,
+    pub is_upgrade_open: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct FindingLabels {
+    pub kind: String,
+    pub level: String,
+    /// Empty for a finding about the whole cluster.
+    pub member: String,
 }
 
 impl fmt::Debug for Reports {

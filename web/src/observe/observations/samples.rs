@@ -59,7 +59,6 @@ pub(crate) struct Reading {
     pub compact_revision: i64,
     /// Grows when a write to the WAL begins and when it is durable, so it is odd during a write.
     pub wal_progress: u64,
-    pub leader_changes: u64,
     pub commit_index: u64,
     pub db_bytes: i64,
     pub memory_bytes: Option<u64>,

@@ -1,6 +1,7 @@
 //! The figures that a member derives from its own samples for the verdict on the cluster.
 
 use super::{
+    Event, TimedEvent,
     json::HexId,
     samples::{Reading, Samples, round_trip_ms},
 };
@@ -18,6 +19,8 @@ const STALLED_MS: u64 = 1_500;
 const UNCOMPACTED_STEPS: usize = 120;
 /// Growth is extrapolated to at most this multiple of the time for which it has lasted.
 const FORECAST_FACTOR: f64 = 30.0;
+/// An election is recent for this time.
+const NEW_TERM_MS: u64 = 300_000;
 
 /// A certificate of this member that has expired or expires soon.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -28,16 +31,29 @@ pub struct ExpiringCertificate {
     pub file: String,
 }
 
-/// The backup that a leader runs.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+/// The backup that a leader runs, or that a member has run until a moment ago.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct BackupHealth {
     /// The backup lacks the changes of at least this time.
     pub behind_ms: u64,
+    /// The member knows no saved moment, so `behind_ms` counts from its election.
+    pub is_unknown: bool,
+    /// Objects are missing or damaged, or the last trial restore has failed.
+    pub is_broken: bool,
+    /// The most important error of a task that has not succeeded since.
+    pub error: Option<String>,
     /// A task of the backup, such as the trial restore, has failed for this time.
-    #[serde(default)]
     pub failing_ms: u64,
     /// The place of the backup has data that this cluster must not replace.
     pub is_refused: bool,
+}
+
+/// A term that has got a leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct NewTerm {
+    pub term: u64,
+    pub is_handover: bool,
 }
 
 /// Durations and rates are [`sustained`] values.
@@ -59,8 +75,8 @@ pub(crate) struct Symptoms {
     pub history: (u64, u64),
     /// The data was never compacted, or not within [`UNCOMPACTED_STEPS`].
     pub is_uncompacted: bool,
-    /// Within the fine ring.
-    pub leader_changes: u64,
+    /// See [`new_terms`].
+    pub new_terms: Vec<NewTerm>,
     /// The commit index of [`LAG_STEPS`] ago.
     pub earlier_commit_index: u64,
     /// Seconds until the data reaches the quota, if it grows steadily.
@@ -92,7 +108,7 @@ impl Symptoms {
 
     pub fn of(samples: &Samples, quota_bytes: i64) -> Self {
         let Samples { fine, pings, .. } = samples;
-        let Some((oldest, newest)) = fine.front().zip(fine.back()) else { return Self::default() };
+        let Some(newest) = fine.back() else { return Self::default() };
         let recent = |value: fn(&Reading, &Reading) -> Option<f64>| {
             sustained(steps(fine).take(RECENT_STEPS).map(|(from, to)| value(from, to)))
         };
@@ -114,13 +130,29 @@ impl Symptoms {
             rejected_per_s: recent(|from, to| Some(to.rate(from, |at| at.rejected as f64))),
             bulk_waits_per_s: recent(|from, to| Some(to.rate(from, |at| at.bulk_waits as f64))),
             is_uncompacted: newest.compact_revision <= earlier.map_or(0, |at| at.compact_revision.max(0)),
-            // The first leader after the start is no change.
-            leader_changes: newest.leader_changes.saturating_sub(oldest.leader_changes.max(1)),
             earlier_commit_index: fine.iter().nth_back(LAG_STEPS).map_or(0, |at| at.commit_index),
             full_in_s: full_in_s(samples, newest.db_bytes, quota_bytes),
             ..Self::default()
         }
     }
+}
+
+/// The recent terms of which this member has seen the beginning. The first leader after its start may have been
+/// elected long ago, and a leader that it finds again was not elected again.
+pub(super) fn new_terms(events: &VecDeque<TimedEvent>, now_ms: u64) -> Vec<NewTerm> {
+    let led = events.iter().filter_map(|timed| match timed.event {
+        Event::LeaderChanged { term, leader: Some(_), is_handover } => {
+            Some((timed.at_ms, NewTerm { term, is_handover }))
+        }
+        _ => None,
+    });
+    let mut led: Vec<_> = led.collect();
+    led.dedup_by_key(|(_, new)| new.term);
+    led.into_iter()
+        .skip(1)
+        .filter(|(at_ms, _)| now_ms.abs_diff(*at_ms) < NEW_TERM_MS)
+        .map(|(_, new)| new)
+        .collect()
 }
 
 /// The beginning and the end of each step, newest first.
@@ -159,6 +191,7 @@ fn forecast(ring: &VecDeque<Reading>, period: usize, free_bytes: f64) -> Option<
 mod tests {
     use super::*;
     use crate::observe::observations::samples::{FINE_STEP_MS, Pings, Timed};
+    use quorate_core::types::MemberId;
 
     fn after<T>(steps: impl IntoIterator<Item = T>, change: impl Fn(&mut Reading, T)) -> Symptoms {
         let mut samples = Samples::default();
@@ -182,6 +215,21 @@ mod tests {
         assert_eq!(fsync_ms(&[1, 400, 0, 0, 400, 0]), 400.0);
         assert_eq!(fsync_ms(&[400, 400, 1, 1]), 1.0);
         assert_eq!(fsync_ms(&[400, 400, 0, 0, 0, 0, 0, 0, 0, 0, 0]), 0.0);
+    }
+
+    #[test]
+    fn only_a_recent_leader_of_a_later_term_counts_as_elected() {
+        let led = |(at_ms, term)| TimedEvent {
+            at_ms,
+            event: Event::LeaderChanged { term, leader: Some(HexId(MemberId(1))), is_handover: false },
+        };
+        let terms = |seen: &[(u64, u64)]| {
+            Vec::from_iter(
+                new_terms(&seen.iter().copied().map(led).collect(), 400_000).iter().map(|new| new.term),
+            )
+        };
+        assert!(terms(&[(390_000, 7), (391_000, 7), (392_000, 7)]).is_empty());
+        assert_eq!(terms(&[(0, 7), (1_000, 8), (391_000, 8), (392_000, 9)]), [9]);
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub(crate) use stored::{LeafReader, LeafWriter};
 use super::bound::Bound;
 use super::history::History;
 use super::version::{PACKED_BYTES_MAX, Run, Version};
-use super::{Key, Marks, Size, marks::Memory};
+use super::{Key, Marks, Size, Tombstones};
 use crate::kv::mvcc::revision_id::{after, first_of};
 use crate::kv::mvcc::tree::{Leaf, Search, Sum};
 use crate::types::{LeaseId, Revision, RevisionId};
@@ -39,6 +39,8 @@ const RUN_BYTES_MAX: usize = 96;
 const SPARE_BYTES: usize = 32;
 /// The part of the inner nodes that belongs to one leaf.
 const PARENT_BYTES: usize = 200;
+/// The memory of a leaf without keys.
+const FIXED_BYTES: usize = size_of::<PackedLeaf>() + PARENT_BYTES + SPARE_BYTES;
 
 const _: () = assert!(PACKED_BYTES_MAX <= RUN_BYTES_MAX);
 const _: () = assert!((KEYS_MAX + 2) * (SHORT_KEY_BYTES_MAX + RUN_BYTES_MAX) <= u16::MAX as usize);
@@ -77,6 +79,15 @@ impl Side {
     const fn is_empty(&self) -> bool {
         self.long_key.is_none() && self.history.is_empty()
     }
+
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.long_key.as_ref().map_or(0, |key| key.len()) + self.history.memory_bytes()
+    }
+}
+
+/// The allocator rounds sizes up.
+const fn allocated(bytes: usize) -> u64 {
+    (bytes + bytes / 8) as u64
 }
 
 /// 0 for a tombstone, else the length plus 1.
@@ -311,6 +322,20 @@ impl PackedLeaf {
         removed
     }
 
+    /// Adds the keys that `revision` has deleted, and that no later one has created again.
+    pub fn add_tombstones(&self, revision: Revision, sum: &mut Tombstones) {
+        let shared_bytes = FIXED_BYTES + usize::from(self.prefix);
+        for record in self.records().filter(|record| record.slot().size == 0) {
+            let tombstone = record.newest();
+            if tombstone.id.main == revision {
+                let own_bytes = usize::from(record.slot().end) - self.start(record.at);
+                let side_bytes = record.side().map_or(0, Side::bytes);
+                sum.memory_bytes += allocated(shared_bytes / self.len() + own_bytes + side_bytes);
+                sum.stored_bytes += Size::of(&tombstone).plain_bytes;
+            }
+        }
+    }
+
     /// Packs records in key order with the longest possible prefix.
     fn of<'a>(records: impl DoubleEndedIterator<Item = KeyRecord<'a>> + Clone) -> Self {
         let Some((first, last)) = records.clone().next().zip(records.clone().next_back()) else {
@@ -462,16 +487,8 @@ impl Leaf for PackedLeaf {
     }
 
     fn marks(&self) -> Marks {
-        let sides = self.sides.iter().flat_map(|sides| sides.iter()).map(|side| {
-            size_of::<Side>()
-                + side.long_key.as_ref().map_or(0, |key| key.len())
-                + side.history.memory_bytes()
-        });
-        let bytes = size_of::<Self>() + PARENT_BYTES + self.bytes.len() + SPARE_BYTES + sides.sum::<usize>();
-        // The allocator rounds sizes up.
-        let bytes = (bytes + bytes / 8) as u64;
-        let has_keys = self.slots[..self.len()].iter().any(|slot| slot.measure().count > 0);
-        self.marks.with(Memory { bytes, emptied_bytes: if has_keys { 0 } else { bytes } })
+        let side_bytes: usize = self.sides.iter().flat_map(|sides| sides.iter()).map(Side::bytes).sum();
+        self.marks.with(allocated(FIXED_BYTES + self.bytes.len() + side_bytes))
     }
 
     fn split_off(&mut self, at: usize) -> Self {

@@ -8,22 +8,15 @@ use crate::types::Revision;
 
 /// Each revision may err towards more work: both halves of a split leaf inherit its marks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Marks<M = Memory> {
+pub(crate) struct Marks<M = u64> {
     /// No key was changed after this revision.
     pub written: Revision,
     /// No key was created or deleted after this revision.
     pub recounted: Revision,
     /// A compaction at an earlier revision than this one removes no version.
     pub compactable: Revision,
+    /// The bytes of memory below a node. A leaf computes them on demand, and stores `()` instead.
     pub memory: M,
-}
-
-/// The memory below a node. A leaf computes it on demand, and stores `()` instead.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Memory {
-    pub bytes: u64,
-    /// The part in leaves whose keys are all deleted.
-    pub emptied_bytes: u64,
 }
 
 impl<M: Default> Default for Marks<M> {
@@ -40,9 +33,7 @@ impl<M: Default> Default for Marks<M> {
 impl Join for Marks {
     #[inline]
     fn join(self, other: Self) -> Self {
-        let bytes = self.memory.bytes + other.memory.bytes;
-        let emptied_bytes = self.memory.emptied_bytes + other.memory.emptied_bytes;
-        self.with(()).and(other.with(())).with(Memory { bytes, emptied_bytes })
+        self.with(()).and(other.with(())).with(self.memory + other.memory)
     }
 }
 

@@ -18,6 +18,15 @@ pub(crate) struct Size {
     pub key_bytes: u64,
 }
 
+/// The sizes of the keys that one revision has deleted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Tombstones {
+    /// Their part of the index.
+    pub memory_bytes: u64,
+    /// The size of their tombstones, as the quota counts it.
+    pub stored_bytes: u64,
+}
+
 impl Size {
     #[inline]
     pub fn of(version: &Version) -> Self {

@@ -43,12 +43,12 @@ fn filtered(input: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn the_decoded_length_of_huffman_strings_is_known() {
+fn huffman_strings_are_decoded() {
     for (coded, plain) in CODED {
-        assert_eq!(decoded_bytes(coded, true), Some(plain.len()), "{plain}");
+        assert_eq!(decoded(coded, true), Some(plain.into()), "{plain}");
     }
-    assert_eq!(decoded_bytes(&[0xff, 0xff], true), None, "padding of more than seven bits");
-    assert_eq!(decoded_bytes(&[0x00], true), None, "padding of zeros");
+    assert_eq!(decoded(&[0xff, 0xff], true), None, "padding of more than seven bits");
+    assert_eq!(decoded(&[0x00], true), None, "padding of zeros");
 }
 
 #[test]
@@ -59,9 +59,9 @@ fn the_huffman_code_is_complete() {
 }
 
 #[test]
-fn an_authority_is_replaced_by_one_of_the_same_length() {
+fn an_invalid_authority_is_replaced_by_one_of_the_same_length() {
     for representation in [0x41, 0x01, 0x11] {
-        for authority in ["#initially=[http://127.0.0.1:2379]", "/run/etcd.sock", "a b", "127.0.0.1:2379"] {
+        for authority in ["#initially=[http://127.0.0.1:2379]", "/run/etcd.sock", "a b"] {
             let input = frame(HEADERS, END_HEADERS, 1, &block(representation, authority));
             let kept = if representation == 0x11 { 0x01 } else { representation };
             let expected = frame(HEADERS, END_HEADERS, 1, &block(kept, &"a".repeat(authority.len())));
@@ -72,9 +72,21 @@ fn an_authority_is_replaced_by_one_of_the_same_length() {
 
 #[test]
 fn a_huffman_coded_authority_is_replaced_too() {
-    let input = [&[0x83, 0x86, 0x41, 0x80 | 12][..], CODED[0].0, &[0x84]].concat();
-    let expected = [&[0x83, 0x86, 0x41][..], &text(&"a".repeat(15)), &[0x84]].concat();
+    // `/a`, with five bits of padding.
+    let input = [0x83, 0x86, 0x41, 0x80 | 2, 0b0110_0000, 0b0111_1111, 0x84];
+    let expected = [&[0x83, 0x86, 0x41][..], &text("aa"), &[0x84]].concat();
     assert_eq!(filtered(&frame(HEADERS, END_HEADERS, 1, &input)), frame(HEADERS, END_HEADERS, 1, &expected));
+}
+
+#[test]
+fn a_valid_authority_passes_unchanged() {
+    let coded = [&[0x83, 0x86, 0x41, 0x80 | 12][..], CODED[0].0, &[0x84]].concat();
+    for block in [coded, block(0x41, "[::1]:2379")] {
+        let input = frame(HEADERS, END_HEADERS, 1, &block);
+        assert_eq!(filtered(&input), input);
+    }
+    let short_codes: u32 = CODES.iter().filter(|(bits, _)| *bits <= 13).map(|(_, codes)| codes).sum();
+    assert_eq!(SYMBOLS.len(), short_codes as usize);
 }
 
 #[test]

@@ -1,12 +1,12 @@
 use super::*;
-use crate::net::tls::{Acceptor, Connector, settings::cryptography, trust::ServerVerifier};
+use crate::net::tls::{Acceptor, Connector, settings::cryptography, trust::Verifier};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use quorate_config::tls::{KeyPair, Protocol, TlsSettings, TlsVersion};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, PublicKeyData,
     SigningKey, date_time_ymd,
 };
-use std::{fs, path::Path};
+use std::{fs, path::Path, sync::Arc};
 use tokio::io::duplex;
 use tokio_rustls::{
     TlsConnector,
@@ -66,8 +66,12 @@ impl Authority {
 
 fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let bytes = parts.concat();
-    let length = u16::try_from(bytes.len()).unwrap().to_be_bytes();
-    [&[tag, 0x82], &length[..], &bytes].concat()
+    let head = match u16::try_from(bytes.len()).unwrap().to_be_bytes() {
+        [0, short @ ..0x80] => vec![tag, short],
+        [0, long] => vec![tag, 0x81, long],
+        [high, low] => vec![tag, 0x82, high, low],
+    };
+    [head, bytes].concat()
 }
 
 fn pem(certificates: &[&[u8]]) -> String {
@@ -165,6 +169,35 @@ async fn a_certificate_in_the_trusted_file_is_accepted() {
 }
 
 #[tokio::test]
+async fn a_trusted_certificate_vouches_only_if_it_is_a_valid_authority() {
+    let folder = tempfile::tempdir().unwrap();
+    let key = rcgen::KeyPair::generate().unwrap();
+    let good = Authority::new();
+    type Change = fn(&mut CertificateParams);
+    let changes: [(Change, &str); 5] = [
+        (|params| params.is_ca = IsCa::ExplicitNoCa, "lack CA:TRUE"),
+        (|params| params.is_ca = IsCa::NoCa, "lack CA:TRUE"),
+        (|params| params.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature], "lacks keyCertSign"),
+        (|params| params.not_after = date_time_ymd(2002, 1, 1), "has expired"),
+        (|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning], "usage lacks"),
+    ];
+    for (change, expected) in changes {
+        let mut bad = Authority::new();
+        change(&mut bad.params);
+        let trusted: [&[u8]; 2] = [&bad.certificate(), &good.certificate()];
+        let shown = |name, certificate: Vec<u8>| settings(folder.path(), name, &certificate, &key, &trusted);
+        let valid = shown("valid", good.sign(&key, |_| {}));
+        assert_eq!(verdicts(&valid, &valid).await, [Ok(()), Ok(())]);
+        let invalid = shown("invalid", bad.sign(&key, |_| {}));
+        let old = shown("version-1", bad.sign_version_1(&key, NOW));
+        for why in [verdicts(&invalid, &valid).await, verdicts(&old, &valid).await].concat() {
+            assert!(why.as_ref().is_err_and(|why| why.contains(expected)), "{expected}: {why:?}");
+        }
+        assert!(verdicts(&valid, &invalid).await.iter().all(Result::is_err), "a server: {expected}");
+    }
+}
+
+#[tokio::test]
 async fn a_version_1_certificate_requires_its_private_key() {
     let authority = Authority::new();
     let folder = tempfile::tempdir().unwrap();
@@ -184,10 +217,8 @@ async fn a_version_1_certificate_requires_its_private_key() {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[version])
             .unwrap();
-        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(ServerVerifier {
-            strict: None,
-            authorities: Authorities::none(&provider),
-        }));
+        let builder =
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::new(None, &provider)));
         let thief = TlsConnector::from(Arc::new(builder.with_client_cert_resolver(shown.clone())));
         let (near, far) = duplex(1 << 16);
         let (_, accepted) =
@@ -202,20 +233,19 @@ fn a_revoked_version_1_certificate_is_rejected() {
     let key = rcgen::KeyPair::generate().unwrap();
     let certificate: CertificateDer<'_> = authority.sign_version_1(&key, NOW).into();
     let ca = authority.certificate();
-    let issuer = parse_x509_certificate(&ca).unwrap().1.subject().as_raw().to_vec();
-    let judge = |revoked: BTreeSet<Identity>| {
+    let judge = |revoked: BTreeSet<Serial>| {
         let authorities = Authorities::named(vec![ca.clone().into()], revoked, &cryptography()).unwrap();
-        authorities.vouch_for(&certificate, Purpose::Client, UnixTime::now(), Error::DecryptError)
+        authorities.verify(&certificate, &[], Purpose::Client, UnixTime::now())
     };
     assert_eq!(judge(BTreeSet::new()), Ok(()));
-    assert_eq!(judge([(issuer, vec![7])].into()), Err(CertificateError::Revoked.into()));
+    assert_eq!(judge([vec![7]].into()), Err(CertificateError::Revoked.into()));
 }
 
 #[test]
 fn the_error_of_an_unsupported_key_lists_supported_ones() {
-    /// `rsaEncryption` without parameters, and `ecPublicKey` on `secp521r1`.
+    /// `rsaEncryption` without parameters, and `ecPublicKey` on `secp224r1`.
     const RSA: [u8; 13] = [0x06, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1, 5, 0];
-    const P521: [u8; 16] = [0x06, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1, 0x06, 5, 0x2b, 0x81, 4, 0, 0x23];
+    const P224: [u8; 16] = [0x06, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1, 0x06, 5, 0x2b, 0x81, 4, 0, 0x21];
     let rsa = |bits: usize| {
         let modulus = [&[0, 0x80][..], &vec![1; bits / 8 - 1]].concat();
         der(
@@ -223,13 +253,14 @@ fn the_error_of_an_unsupported_key_lists_supported_ones() {
             &[&der(0x30, &[&RSA]), &der(3, &[&[0], &der(0x30, &[&der(2, &[&modulus]), &der(2, &[&[3]])])])],
         )
     };
-    let p521 = der(0x30, &[&der(0x30, &[&P521]), &der(3, &[&[0, 4], &[1; 132]])]);
+    let p224 = der(0x30, &[&der(0x30, &[&P224]), &der(3, &[&[0, 4], &[1; 56]])]);
     let authority = Authority::new();
-    let unsupported = |key: &[u8]| unsupported_key(&authority.sign_key(key, NOW).into());
+    let unsupported =
+        |key: &[u8]| unsupported_key(&parse_x509_certificate(&authority.sign_key(key, NOW)).unwrap().1);
     assert_eq!(unsupported(&rsa(2_048)), None);
     assert_eq!(unsupported(&authority.key.subject_public_key_info()), None);
     for (key, expected) in
-        [(rsa(1_024), "an RSA key of 1024 bits"), (p521, "an EC key on a curve other than P-256 and P-384")]
+        [(rsa(1_024), "an RSA key of 1024 bits"), (p224, "an EC key on the curve 1.3.132.0.33")]
     {
         let why = unsupported(&key).unwrap();
         assert!(why.contains(expected) && why.contains("use EC on P-256"), "{why}");

@@ -196,7 +196,7 @@ fn a_failed_copy_leaves_no_file_and_is_repeated_later() {
     let mut member = Member::open(directory.path());
     [4, 1, 1].into_iter().for_each(|keys| member.write_file(keys));
     let keyspaces = Arc::clone(&member.writer.store.keyspaces);
-    let table = keyspaces.revisions.path().join("tables/0");
+    let table = keyspaces.revisions.path().join("tables/1");
     let aside = directory.path().join("aside");
     let copies_after_cleaning = |member: &mut Member| {
         member.compact();
@@ -218,7 +218,7 @@ fn a_large_keyspace_is_checked_after_the_start() {
     let directory = tempfile::tempdir().unwrap();
     let mut member = Member::open(directory.path());
     (0..2).for_each(|_| member.write_file(1_000));
-    let table = member.writer.store.keyspaces.revisions.path().join("tables/0");
+    let table = member.writer.store.keyspaces.revisions.path().join("tables/1");
     drop(member);
     let mut bytes = fs::read(&table).unwrap();
     bytes[20_000] ^= 1;
@@ -265,6 +265,13 @@ impl Member {
         self.apply(&Command::Put(Put { key, value, ..Put::default() }));
     }
 
+    fn defragment(&mut self) -> tokio::sync::oneshot::Receiver<Result<(), Unfinished>> {
+        let (done, result) = tokio::sync::oneshot::channel();
+        let compacted = self.machine.view().compact_revision();
+        self.writer.defragment(self.machine.thorough_cleaning().unwrap(), compacted, done).unwrap();
+        result
+    }
+
     /// A compacted secret in the block of needed rows, in the newest file. Returns the stored bytes of the secret,
     /// and of the row after it.
     fn with_garbage(path: &Path) -> (Self, [Bytes; 2]) {
@@ -290,8 +297,7 @@ fn no_file_has_a_compacted_value_after_a_defragmentation() {
     let (mut member, [secret, _]) = Member::with_garbage(directory.path());
     assert_eq!(places(directory.path(), &secret).len(), 2, "a table and the journal");
     let old_reader = member.machine.view();
-    let (done, mut result) = tokio::sync::oneshot::channel();
-    member.writer.defragment(member.machine.thorough_cleaning().unwrap(), done).unwrap();
+    let mut result = member.defragment();
     member.wait_until(|member| {
         !Files::list(&member.writer.store.keyspaces).parts.iter().all(|of| of.number.is_none())
     });
@@ -300,6 +306,22 @@ fn no_file_has_a_compacted_value_after_a_defragmentation() {
     member.wait_until(|member| member.writer.is_idle());
     assert_eq!((result.try_recv(), places(directory.path(), &secret)), (Ok(Ok(())), vec![]));
     member.write_file(1_000);
+    member.reopen().check();
+}
+
+#[test]
+fn a_defragmentation_keeps_a_journal_without_garbage_and_the_files_with_its_rows() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut member, _) = Member::with_garbage(directory.path());
+    let mut has_journal_after = |put: &str, journal: &str| {
+        member.put(put, "1".into());
+        member.write_file(1_000);
+        let mut result = member.defragment();
+        member.wait_until(|member| member.writer.is_idle());
+        assert_eq!(result.try_recv(), Ok(Ok(())));
+        directory.path().join(journal).exists()
+    };
+    assert!(!has_journal_after("k first", "0.jnl") && has_journal_after("k second", "1.jnl"));
     member.reopen().check();
 }
 
@@ -357,7 +379,6 @@ fn a_small_row_is_read_without_its_large_neighbour_also_after_a_copy() {
         assert!((1..100_000).contains(&(read_bytes() - before)), "{} bytes", read_bytes() - before);
         member.check();
         member.compact();
-        let (done, _result) = tokio::sync::oneshot::channel();
-        member.writer.defragment(member.machine.thorough_cleaning().unwrap(), done).unwrap();
+        drop(member.defragment());
     }
 }

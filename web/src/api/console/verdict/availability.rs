@@ -1,15 +1,16 @@
 //! Findings about members that do not take part in the cluster, and about alarms.
 
 use super::{
-    evidence::Evidence,
+    capacity::QUOTA_WARNING,
+    evidence::{Evidence, SLOW_LINK_MS},
     finding::{Finding, Kind, plural},
 };
 use crate::observe::observations::json::HexId;
 use quorate_core::{command::AlarmKind, consensus::Trouble, types::MemberId};
 use std::collections::BTreeSet;
 
-/// Changes of the leader in five minutes that are normal: a rolling restart of three members can need three.
-const LEADER_CHANGES_MAX: u64 = 3;
+/// Elections in five minutes that are normal: killing three members one after the other can need three.
+const ELECTIONS_MAX: usize = 3;
 
 pub(super) fn no_leader(evidence: &Evidence<'_>) -> Option<Finding> {
     let down = evidence.down();
@@ -30,7 +31,10 @@ pub(super) fn no_leader(evidence: &Evidence<'_>) -> Option<Finding> {
     } else {
         return None;
     };
-    let cause = format!("{reason}. Writes and linearizable reads fail.{}", why_unreached(evidence, &down));
+    // The silent members may be a working majority behind a partition.
+    let place = evidence.list(&evidence.those(|_| true));
+    let cause =
+        format!("{reason}. Writes and linearizable reads fail at {place}.{}", why_unreached(evidence, &down));
     Some(Finding::new(Kind::NoLeader, evidence.names(&down), cause, next_step))
 }
 
@@ -127,6 +131,31 @@ pub(super) fn one_way(evidence: &Evidence<'_>) -> Option<Finding> {
         .then(|| Finding::new(Kind::OneWayLink, evidence.names(&links.concat()), cause, next_step))
 }
 
+/// Members that have sent no report, although the asked member has a good link to them.
+pub(super) fn new_connections(evidence: &Evidence<'_>) -> Option<Finding> {
+    let asked = evidence.health.asked;
+    let is_explained = |id: MemberId| {
+        let round_trip_ms = evidence.round_trip_ms(asked, id);
+        evidence.is_down(id)
+            || evidence.misses(asked, id)
+            || round_trip_ms.is_some_and(|ms| ms >= SLOW_LINK_MS || evidence.dial_error(asked, id).is_some())
+    };
+    let failed =
+        evidence.health.reports.iter().filter_map(|(id, report)| Some((*id, report.as_ref().err()?)));
+    let (members, errors): (Vec<_>, Vec<_>) = failed.filter(|(id, _)| !is_explained(*id)).unzip();
+    let cause = format!(
+        "{} {} pings on open connections, but not a new connection from {}: {}.",
+        evidence.list(&members),
+        plural(&members, "answers", "answer"),
+        evidence.list(&[asked]),
+        errors.first()?.trim_end_matches('.')
+    );
+    let next_step = "Restart no member, because it might not connect again. Check the peer certificates and their \
+                     authorities, the firewalls, and the DNS names of the peer URLs. Corrected certificate files \
+                     need no restart.";
+    Some(Finding::new(Kind::NewConnections, evidence.names(&members), cause, next_step))
+}
+
 pub(super) fn lost_entries(evidence: &Evidence<'_>) -> Option<Finding> {
     let members = evidence.those(|report| report.symptoms.trouble == Some(Trouble::CommitStalls));
     let cause = format!(
@@ -139,12 +168,19 @@ pub(super) fn lost_entries(evidence: &Evidence<'_>) -> Option<Finding> {
 }
 
 pub(super) fn elections(evidence: &Evidence<'_>) -> Option<Finding> {
-    let changes = evidence.answers().map(|(_, report)| report.symptoms.leader_changes).max()?;
-    let cause =
-        format!("The leader has changed {changes} times in five minutes. Writes wait during each change.");
+    // A member that has missed the request for its vote does not know about a handover.
+    let terms = |is_handover: bool| -> BTreeSet<u64> {
+        let seen = evidence.answers().flat_map(|(_, report)| &report.symptoms.new_terms);
+        seen.filter(|new| new.is_handover == is_handover).map(|new| new.term).collect()
+    };
+    let elections = terms(false).difference(&terms(true)).count();
+    let cause = format!(
+        "A leader was elected {elections} times in five minutes, not counting handovers. Writes wait during each \
+         election."
+    );
     let next_step = "Look for restarts and lost connections in the events of the console. If the network or the \
                      machines pause often, raise `--election-timeout`.";
-    (changes > LEADER_CHANGES_MAX).then(|| Finding::new(Kind::Elections, Vec::new(), cause, next_step))
+    (elections > ELECTIONS_MAX).then(|| Finding::new(Kind::Elections, Vec::new(), cause, next_step))
 }
 
 pub(super) fn alarms(evidence: &Evidence<'_>) -> Vec<Finding> {
@@ -157,7 +193,15 @@ pub(super) fn alarms(evidence: &Evidence<'_>) -> Vec<Finding> {
         // An alarm for the whole cluster has the member 0.
         let raised = evidence.alarms.iter().filter(|alarm| alarm.kind == kind && alarm.member != MemberId(0));
         let members: Vec<MemberId> = raised.map(|alarm| alarm.member).collect();
-        let (reason, next_step) = explain_alarm(kind);
+        let (reason, next_step) = if kind == AlarmKind::NoSpace && has_room(evidence) {
+            (
+                "The data is well below its quota now, but the alarm stays until it is disarmed. The cluster \
+                 serves reads and deletes, but no puts.",
+                "Run `quorate alarm disarm`.",
+            )
+        } else {
+            explain_alarm(kind)
+        };
         let mut finding = Finding::new(Kind::Alarm, evidence.names(&members), reason.into(), next_step);
         finding.title += &format!(" {}", kind.etcd_name());
         if !members.is_empty() {
@@ -166,6 +210,16 @@ pub(super) fn alarms(evidence: &Evidence<'_>) -> Vec<Finding> {
         finding
     };
     kinds.into_iter().map(finding).collect()
+}
+
+/// Whether each member reports enough room for more data.
+fn has_room(evidence: &Evidence<'_>) -> bool {
+    evidence.health.reports.values().all(|report| {
+        report.as_ref().is_ok_and(|report| {
+            report.symptoms.shortage.is_none()
+                && (report.db_bytes as f64) < QUOTA_WARNING * report.quota_bytes as f64
+        })
+    })
 }
 
 /// The reason for an alarm, and the next step.

@@ -8,7 +8,7 @@ use crate::{api::console::size::size_text, observe::observations::reports::Repor
 use quorate_core::{command::AlarmKind, consensus::ShortageKind};
 
 /// Shares of the quota.
-const QUOTA_WARNING: f64 = 0.8;
+pub(super) const QUOTA_WARNING: f64 = 0.8;
 const QUOTA_CRITICAL: f64 = 0.95;
 /// History of either size needs a compaction.
 const HISTORY_VERSIONS: u64 = 500_000;
@@ -68,7 +68,8 @@ pub(super) fn disks(evidence: &Evidence<'_>, is_severe: bool) -> Option<Finding>
         .unzip();
     sentences.sort();
     let next_step = "Enlarge the disk, or delete other files on it, such as the folders `aside-*` and `*.damaged-*` \
-                     of earlier repairs in the data directory. The member then catches up by itself.";
+                     of earlier repairs in the data directory. Or delete keys, and run `quorate compaction`. \
+                     The member then catches up by itself. If its snapshot still does not fit, replace the member.";
     (!members.is_empty())
         .then(|| Finding::new(Kind::DiskSpace, evidence.names(&members), sentences.join(" "), next_step))
 }
@@ -79,6 +80,8 @@ pub(super) fn memory(evidence: &Evidence<'_>) -> Option<Finding> {
     let worst = evidence.answers().filter_map(|(id, report)| Some((shortage(report)?, id)));
     let (worst, id) = worst.max_by_key(|(shortage, _)| shortage.kind)?;
     let [free, needed] = [worst.free_bytes, worst.needed_bytes].map(size_text);
+    // The member has stopped reading the snapshot at its limit.
+    let needed = if worst.kind == ShortageKind::SnapshotTooLarge { "more".into() } else { needed };
     let cause = format!(
         "{} {}: the memory for its index of keys has {free} free, and needs {needed}.",
         evidence.list(&[id]),
@@ -96,7 +99,10 @@ pub(super) fn history(evidence: &Evidence<'_>) -> Option<Finding> {
     });
     let (versions, bytes) =
         evidence.worst(&members, |report| report.symptoms.history.1 as f64)?.symptoms.history;
-    let cause = format!("Nobody compacts: {versions} old versions of keys take {}.", size_text(bytes));
+    let cause = format!(
+        "There was no compaction in the last two hours: {versions} old versions of keys take {}.",
+        size_text(bytes)
+    );
     let next_step = "Set `--auto-compaction-retention`, or run `quorate compaction` at intervals. Otherwise the \
                      history fills the memory or the disk, and puts fail.";
     Some(Finding::new(Kind::History, evidence.names(&members), cause, next_step))

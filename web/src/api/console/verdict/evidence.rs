@@ -72,13 +72,11 @@ impl Evidence<'_> {
         (!self.misses(from, to)).then_some(*ms)
     }
 
-    /// A member without a report is down, unless it answers pings, and its link explains the missing report.
+    /// A report needs a new connection, but the members work over their open ones. So a member without a report is
+    /// down only if it answers no pings either.
     pub fn is_down(&self, member: MemberId) -> bool {
-        let asked = self.health.asked;
-        let is_slow = self.round_trip_ms(asked, member).is_some_and(|ms| ms >= SLOW_LINK_MS);
-        let is_cut = (self.misses(asked, member) || self.dial_error(asked, member).is_some())
-            && self.answers().any(|(id, _)| self.round_trip_ms(id, member).is_some());
-        self.report(member).is_none() && !is_slow && !is_cut
+        self.report(member).is_none()
+            && self.answers().all(|(id, _)| self.round_trip_ms(id, member).is_none())
     }
 
     pub fn down(&self) -> Vec<MemberId> {
@@ -98,6 +96,12 @@ impl Evidence<'_> {
         let voters = &self.health.configuration.voters;
         let left = voters.iter().copied().filter(|id| !members.contains(id) && !self.is_down(*id));
         left.count().checked_sub(voters.len() / 2 + 1)
+    }
+
+    /// Whether `members` include a majority of the voters.
+    pub fn is_majority(&self, members: &[MemberId]) -> bool {
+        let voters = &self.health.configuration.voters;
+        2 * members.iter().filter(|id| voters.contains(id)).count() > voters.len()
     }
 
     pub fn names(&self, members: &[MemberId]) -> Vec<String> {

@@ -42,16 +42,20 @@ pub(super) fn slow_disks(evidence: &Evidence<'_>) -> Option<Finding> {
         }
     };
     let disks = format!("{} of {}", plural(&slow, "disk", "disks"), evidence.list(&slow));
-    let is_blocked = !hung.is_empty() && evidence.spare_voters(&hung).is_none();
-    let cause = if evidence.spare_voters(&slow).is_some() {
-        format!(
-            "The {disks} {} slow: {measured}. A majority still has fast disks.",
-            plural(&slow, "is", "are")
-        )
-    } else {
+    // Without a majority, writes fail with any disks.
+    let is_cause = evidence.spare_voters(&[]).is_some() && evidence.spare_voters(&slow).is_none();
+    let is_blocked = is_cause && !hung.is_empty() && evidence.spare_voters(&hung).is_none();
+    let cause = if is_cause {
         format!(
             "Writes are {} because of the {disks}: {measured}.",
             if is_blocked { "blocked" } else { "slow" }
+        )
+    } else {
+        let has_spare = evidence.is_majority(&evidence.those(|report| !has_slow_disk(report)));
+        format!(
+            "The {disks} {} slow: {measured}.{}",
+            plural(&slow, "is", "are"),
+            if has_spare { " A majority reports no slow disk." } else { "" }
         )
     };
     let next_step = "Look for other users of the disk, throttling and errors, with `iostat -x 1` and `dmesg`. \
@@ -95,7 +99,7 @@ pub(super) fn stalled_apply(evidence: &Evidence<'_>) -> Option<Finding> {
 pub(super) fn blocked_logs(evidence: &Evidence<'_>) -> Option<Finding> {
     let members = evidence.those(|report| report.symptoms.log_blocked_ms >= BLOCKED_LOG_MS);
     let cause = format!(
-        "Nothing reads the log of {}. Clients are served, but log lines may be dropped.",
+        "Nothing reads the log of {}. This delays no client, but log lines may be dropped.",
         evidence.list(&members)
     );
     let next_step = "Restart the program that reads the log, such as the container runtime or the journal. For a \

@@ -6,7 +6,7 @@ use crate::{
     observe::observations::{
         json::HexId,
         reports::{Gathered, Report},
-        symptoms::{BackupHealth, ExpiringCertificate, Symptoms},
+        symptoms::{BackupHealth, ExpiringCertificate, NewTerm, Symptoms},
     },
 };
 use quorate_core::{
@@ -19,6 +19,10 @@ struct Case {
     alarms: Vec<Alarm>,
     unstarted: Vec<MemberId>,
     is_root: bool,
+}
+
+fn new_terms(terms: impl Iterator<Item = u64>, is_handover: bool) -> Vec<NewTerm> {
+    terms.map(|term| NewTerm { term, is_handover }).collect()
 }
 
 /// A healthy cluster under a heavy load.
@@ -37,7 +41,7 @@ fn busy() -> Case {
                 round_trips_ms: peers.map(|peer| (peer, 15.0)).collect(),
                 request_ms: 40.0,
                 pending: 300.0,
-                leader_changes: 3,
+                new_terms: new_terms(1..=3, false),
                 earlier_commit_index: 700_000,
                 busiest_client: Some(("user bob".into(), 7_500.0)),
                 busiest_writer: Some(("user eve".into(), 8e6)),
@@ -62,9 +66,17 @@ impl Case {
         self
     }
 
-    fn silent(mut self, id: u64) -> Self {
+    /// The member sends no report, but answers pings.
+    fn unreported(mut self, id: u64) -> Self {
         self.reports.insert(MemberId(id), Err("no answer".into()));
         self
+    }
+
+    fn silent(mut self, id: u64) -> Self {
+        for report in self.reports.values_mut().flatten() {
+            report.symptoms.round_trips_ms.retain(|(peer, _)| peer.0 != MemberId(id));
+        }
+        self.unreported(id)
     }
 
     fn slow_pings(self, from: u64, to: u64) -> Self {
@@ -126,9 +138,50 @@ fn a_member_that_has_never_started_is_not_reported_as_down() {
 
 #[test]
 fn a_leader_behind_a_bad_link_is_not_reported_as_down() {
-    busy().slow_pings(1, 2).silent(2).finds(Level::Warning, &[Kind::SlowLink], "between m1 and m2:");
+    busy().slow_pings(1, 2).unreported(2).finds(Level::Warning, &[Kind::SlowLink], "between m1 and m2:");
     let cut = busy().with(&[1], |report| report.connected_peers = vec![HexId(MemberId(3))]);
-    cut.silent(2).finds(Level::Warning, &[Kind::Disconnected], "between m1 and m2.");
+    cut.unreported(2).finds(Level::Warning, &[Kind::Disconnected], "between m1 and m2.");
+}
+
+#[test]
+fn members_that_refuse_only_new_connections_are_not_reported_as_down() {
+    for leader in [1, 2] {
+        let led = busy().with(&[1], |report| report.leader = Some(HexId(MemberId(leader))));
+        let words =
+            "m2 and m3 answer pings on open connections, but not a new connection from m1: no answer.";
+        led.unreported(2).unreported(3).finds(Level::Warning, &[Kind::NewConnections], words);
+    }
+    busy().silent(3).unreported(2).finds(
+        Level::Warning,
+        &[Kind::MemberDown, Kind::NewConnections],
+        "m3 does",
+    );
+}
+
+#[test]
+fn a_finding_claims_nothing_about_members_without_a_report() {
+    busy().silent(2).silent(3).finds(Level::Critical, &[Kind::NoLeader], "reads fail at m1.");
+    let slow = || busy().with(&[1], |report| report.symptoms.fsync_ms = 400.0);
+    for case in [slow().silent(2).silent(3), slow().unreported(3)] {
+        let findings = case.verdict().findings;
+        let disk = findings.iter().find(|found| found.kind == Kind::SlowDisk).unwrap();
+        assert_eq!(disk.cause, "The disk of m1 is slow: an fsync takes 400 ms.");
+    }
+}
+
+#[test]
+fn handovers_are_no_elections_even_if_a_member_has_missed_them() {
+    let moved = busy()
+        .with(&[1], |report| report.symptoms.new_terms = new_terms(4..=9, true))
+        .with(&[3], |report| report.symptoms.new_terms = new_terms(1..=9, false));
+    moved.finds(Level::Healthy, &[], "All 3 members answer");
+}
+
+#[test]
+fn an_alarm_for_space_says_whether_the_data_is_still_at_its_quota() {
+    let raised = || Case { alarms: vec![Alarm { member: MemberId(1), kind: AlarmKind::NoSpace }], ..busy() };
+    raised().finds(Level::Critical, &[Kind::Alarm], "well below its quota now");
+    raised().with(&[3], |report| report.db_bytes = 990).finds(Level::Critical, &[Kind::Alarm], "has reached");
 }
 
 #[test]
@@ -156,7 +209,7 @@ fn each_symptom_of_a_member_has_its_finding() {
     warns(|report| report.is_diverged = true, Kind::Diverged, "m3");
     warns(|report| report.leader = None, Kind::Disconnected, "m3 does not follow the leader m2");
     warns(|report| report.applied_index = 600_000, Kind::Lag, "300000 committed entries");
-    warns(|report| report.symptoms.leader_changes = 4, Kind::Elections, "4 times");
+    warns(|report| report.symptoms.new_terms = new_terms(1..=4, false), Kind::Elections, "4 times");
     warns(|report| report.db_bytes = 850, Kind::Quota, "85 %");
     warns(|report| report.symptoms.full_in_s = Some(600.0), Kind::Quota, "in about 10 minutes");
     warns(|report| report.symptoms.request_ms = 200.0, Kind::Overload, "user bob");
@@ -207,7 +260,7 @@ fn a_verdict_names_clients_only_to_root() {
 fn the_verdict_includes_backups_restores_and_replacements() {
     let kinds = |behind_ms, is_refused, age_ms| {
         let case = busy().with(&[2], |report| {
-            report.symptoms.backup = Some(BackupHealth { behind_ms, is_refused, failing_ms: 0 });
+            report.symptoms.backup = Some(BackupHealth { behind_ms, is_refused, ..BackupHealth::default() });
             report.symptoms.restored = Some((age_ms, 7));
             report.symptoms.replaced = Some((age_ms, "m3".into()));
         });
@@ -224,4 +277,26 @@ fn the_verdict_includes_backups_restores_and_replacements() {
     assert_eq!(went_back.verdict().findings[0].kind, Kind::Alarm);
     let only_a_follower = busy().with(&[1], |report| report.symptoms.backup = Some(BackupHealth::default()));
     assert_eq!(only_a_follower.verdict().findings[0].kind, Kind::BackupBehind);
+}
+
+#[test]
+fn a_new_leader_does_not_make_a_late_backup_healthy() {
+    let causes = |previous: BackupHealth, leader: BackupHealth| {
+        let case = busy()
+            .with(&[1], |report| report.symptoms.backup = Some(previous.clone()))
+            .with(&[2], |report| report.symptoms.backup = Some(leader.clone()));
+        Vec::from_iter(case.verdict().findings.into_iter().map(|found| found.cause)).concat()
+    };
+    let unknown = |behind_ms| BackupHealth { behind_ms, is_unknown: true, ..BackupHealth::default() };
+    let late =
+        || BackupHealth { behind_ms: 90_000, error: Some("no space".into()), ..BackupHealth::default() };
+    assert_eq!(causes(BackupHealth::default(), unknown(1_000)), "");
+    assert_eq!(causes(late(), BackupHealth::default()), "");
+    assert!(causes(late(), unknown(1_000)).ends_with("Its last error: no space."));
+    assert!(causes(unknown(0), BackupHealth { error: late().error, ..unknown(0) }).contains("no space"));
+    assert!(causes(unknown(0), unknown(5_000)).contains("neither found nor saved"));
+    assert!(
+        causes(unknown(0), BackupHealth { is_broken: true, ..BackupHealth::default() })
+            .contains("may not restore")
+    );
 }

@@ -36,8 +36,14 @@ impl<B: Backend> Service<B> {
         // Disabling authentication raises its revision, but enabling it does not.
         let changes =
             index.saturating_add(2 * view.auth().revision().0 + u64::from(view.auth().is_enabled()));
-        let head =
-            iter::once(ContentResponse { lineage, changes, users_and_alarms: users.into(), ..empty() });
+        let is_encrypted = self.server.options().is_encrypted;
+        let head = iter::once(ContentResponse {
+            lineage,
+            changes,
+            is_encrypted,
+            users_and_alarms: users.into(),
+            ..empty()
+        });
         if request.only_lineage {
             return Ok(stream::iter(head.map(Ok)).boxed());
         }

@@ -8,6 +8,7 @@ use crate::{
     server_context::Stopping,
     service::{Call, Service},
 };
+use aws_lc_rs::digest::{self, SHA256};
 use bytes::Bytes;
 use futures::{
     StreamExt as _, TryStreamExt as _,
@@ -19,7 +20,6 @@ use quorate_core::{
     machine::View,
 };
 use quorate_etcd::{BackupWalk, Versions};
-use ring::digest::{self, SHA256};
 use std::{sync::Arc, time::Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;

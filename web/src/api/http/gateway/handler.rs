@@ -8,11 +8,11 @@ use crate::{
     api_error::{ApiError, http_status},
     backend::{Backend, Source},
     encode::{Format, Message, slices},
-    limits::{connection::Connection, permit::WithPermit},
+    limits::{UNCOUNTED_FIELDS, connection::Connection, permit::WithPermit},
     observe::{audit::Audit, call_record::CallRecord, spans::Spans},
     proto::{etcdserverpb::TxnRequest, json::Json},
     server_context::ServerContext,
-    service::{Call, INLINE_FIELDS, Service},
+    service::{Call, Service},
 };
 use actix_web::{
     HttpRequest, HttpResponse, guard,
@@ -100,8 +100,8 @@ async fn respond<B: Backend>(
     let serve = |call| begin(service.clone(), body.clone(), call);
     // As in protobuf, an op has two fields.
     let serving = match (method == TxnRequest::METHOD).then(|| memchr::memchr_iter(b'{', &body).count()) {
-        Some(fields) if fields > INLINE_FIELDS => {
-            service.serve_long(call, (body.len(), fields), serve).boxed_local()
+        Some(fields) if fields > UNCOUNTED_FIELDS => {
+            service.serve_counted(call, (body.len(), fields), serve).boxed_local()
         }
         _ => serve(call),
     };

@@ -4,7 +4,7 @@
 use crate::{
     api::http::{
         gateway::handler::{call, error_response, resource},
-        request_body::Body,
+        request_body::{BUFFERED_BYTES, Body},
     },
     api_error::{ApiError, http_status},
     backend::Backend,
@@ -124,6 +124,7 @@ async fn read_requests<Q: Name + Default>(
     let mut body = Body::new(&request, payload, &limits);
     let mut nesting = Nesting::default();
     let client = request.conn_data().map(Connection::client_id);
+    let mut queued_bytes = 0;
     loop {
         let known = body.bytes.len();
         let more = tokio::select! {
@@ -139,10 +140,12 @@ async fn read_requests<Q: Name + Default>(
         // Incomplete values are not parsed again for each received byte.
         let mut is_ready = nesting.ends_value(&body.bytes[known..]) || !has_more;
         while is_ready {
+            queued_bytes += body.bytes.len();
             let requests = match failed.take() {
                 Some(error) => vec![Err(error)],
                 None => take_requests(&mut body.bytes, !has_more),
             };
+            queued_bytes -= body.bytes.len();
             is_ready = !requests.is_empty();
             for request in requests {
                 let is_last =
@@ -150,6 +153,11 @@ async fn read_requests<Q: Name + Default>(
                 if sender.send(request.map_err(Status::from)).await.is_err() || is_last {
                     return;
                 }
+            }
+            // Only the body counts, so large requests must have left the queue before it goes on.
+            if queued_bytes > BUFFERED_BYTES {
+                drop(sender.reserve_many(REQUESTS_AHEAD).await);
+                queued_bytes = 0;
             }
         }
         if !has_more {

@@ -104,6 +104,8 @@ pub(crate) struct LeafReader {
     leading: Vec<(usize, Vec<u8>)>,
     leaves: Vec<Arc<PackedLeaf>>,
     size: Size,
+    /// The memory of the leaves and runs that were read since a caller last took this number.
+    pub new_bytes: u64,
     /// The position of the key that the last older run belonged to, and the newest version of that run.
     older: Option<(usize, Version)>,
     /// A buffer for comparisons.
@@ -170,6 +172,7 @@ impl LeafReader {
         is_sorted &= self.ends_before(leaf.records().next()?);
         self.size.key_bytes += leaf.records().map(KeyRecord::existing_key_bytes).sum::<u64>();
         self.older = None;
+        self.new_bytes += leaf.marks().memory;
         self.leaves.push(Arc::new(leaf));
         is_sorted.then_some(())
     }
@@ -187,6 +190,7 @@ impl LeafReader {
         leaf.marks.note(Some(&newest), &next);
         leaf.edit_side(at, |side| side.history.insert(run));
         self.older = Some((at, newest));
+        self.new_bytes += run.len() as u64;
         Some(())
     }
 }
