@@ -10,11 +10,11 @@ use crate::{
     random,
     storage::{
         data_dir::DataDir,
-        durable::{self, parent},
+        durable,
         encryption::{FileKey, sealed_file},
         error::{DigestMismatch, Result, StorageError, failed},
         state::{FjallReader, Receiver, StateStore},
-        wal::{self, Wal, WalError, WalListener},
+        wal::{Wal, WalError, WalListener},
     },
 };
 use aws_lc_rs::digest::{self, SHA256};
@@ -30,17 +30,15 @@ use quorate_etcd::{
 };
 use std::{
     collections::BTreeSet,
-    fs::{self, File},
+    fs::File,
     io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
 };
 
-/// The directory, within the final one, in which a restore writes its files.
-pub const RESTORING: &str = "quorate-restoring";
 /// The number of the imported state. Number 0 belongs to the state of a new log.
-pub(crate) const IMPORTED_STATE: StateNumber = StateNumber(1);
+pub const IMPORTED_STATE: StateNumber = StateNumber(1);
 /// Bytes that are read at a time to compute the digest.
 const READ_BYTES: usize = 1 << 20;
 
@@ -150,84 +148,6 @@ impl LogToContinue {
     }
 }
 
-/// The directories in which a member's files are written before they get their final names. A failed or
-/// interrupted import leaves nothing that a member could start from.
-#[derive(Debug)]
-pub struct Unfinished {
-    root: PathBuf,
-    /// If the log has a directory of its own.
-    wal: Option<PathBuf>,
-}
-
-impl Unfinished {
-    /// Both are directories called `name`, within the final ones: a rename needs one file system.
-    #[must_use]
-    pub fn within(root: &Path, wal: Option<&Path>, name: &str) -> Self {
-        Self { root: root.join(name), wal: wal.map(|wal| wal.join(name)) }
-    }
-
-    /// Whether there is a state whose files may lack their final names.
-    ///
-    /// # Errors
-    /// The disk fails.
-    fn has_state(&self) -> Result<bool> {
-        exists(&self.root.join("member"))
-    }
-
-    /// Creates the directories, without files of earlier attempts.
-    ///
-    /// # Errors
-    /// The disk fails, or the file with the master keys is invalid.
-    pub fn create(&self, encryption_key_file: Option<&Path>) -> Result<DataDir> {
-        self.remove()?;
-        let mut directory = DataDir::open(&self.root, self.wal.as_deref())?;
-        directory.unlock(encryption_key_file)?;
-        Ok(directory)
-    }
-
-    /// Gives the files their final names. Repeating this after an interruption does no harm.
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub fn finish(&self) -> Result<()> {
-        // The log first: a member does not start from a state without its log.
-        self.move_log()?;
-        rename(&self.root.join("member"), &parent(&self.root).join("member"))?;
-        self.remove()
-    }
-
-    /// Gives the segments of a log with its own directory their final names.
-    ///
-    /// # Errors
-    /// The disk fails.
-    fn move_log(&self) -> Result<()> {
-        if let Some(wal) = &self.wal
-            && exists(wal)?
-        {
-            for (_, segment) in wal::list(wal)?.segments {
-                rename(&segment, &parent(wal).join(segment.file_name().unwrap_or_default()))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Deletes the directories, if they exist.
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub fn remove(&self) -> Result<()> {
-        for path in [Some(&self.root), self.wal.as_ref()].into_iter().flatten() {
-            match fs::remove_dir_all(path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(failed("delete", path)(error));
-                }
-                _ => {}
-            }
-        }
-        Ok(())
-    }
-}
-
 /// Whether a file or directory exists.
 ///
 /// # Errors
@@ -246,19 +166,6 @@ pub fn exists(path: &Path) -> Result<bool> {
 /// The disk fails, or neither path exists.
 pub fn rename(from: &Path, to: &Path) -> Result<()> {
     durable::rename(from, to).map_err(|error| StorageError::Rename(from.into(), to.into(), error))
-}
-
-/// Rejects a data directory in which `snapshot restore` was interrupted. Otherwise, the member
-/// would start without data.
-///
-/// # Errors
-/// The text contains the next step.
-pub fn require_finished_restore(root: &Path) -> Result<()> {
-    let unfinished = root.join(RESTORING);
-    if root.join("member").exists() || !unfinished.join("member").exists() {
-        return Ok(());
-    }
-    Err(StorageError::Interrupted { root: root.into(), unfinished })
 }
 
 /// The data directory of a new member whose rows arrive step by step. Without [`Import::finish`], no member
@@ -370,7 +277,11 @@ impl<'a> Import<'a> {
         Ok(imported)
     }
 
-    fn finish_state(self, state: &EtcdState, to: &Destination) -> Result<ImportedKeys> {
+    /// As [`Self::finish`], for a state that no member runs on.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn finish_state(self, state: &EtcdState, to: &Destination) -> Result<ImportedKeys> {
         let Self { importer, mut store, .. } = self;
         let imported =
             importer.finish(state, to, &mut |batch| store.write(batch)).map_err(StorageError::Import)?;
@@ -433,21 +344,5 @@ impl WalListener for FirstWrite {
 
     fn failed(&mut self, error: WalError) {
         let _ = self.0.send(Err(error));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_interrupted_restore_prevents_a_start_without_data() {
-        let root = tempfile::tempdir().unwrap();
-        require_finished_restore(root.path()).unwrap();
-        fs::create_dir_all(root.path().join(RESTORING).join("member")).unwrap();
-        let error = require_finished_restore(root.path()).unwrap_err();
-        assert!(error.to_string().contains("run that command again"));
-        fs::create_dir(root.path().join("member")).unwrap();
-        require_finished_restore(root.path()).unwrap();
     }
 }

@@ -25,7 +25,7 @@ mod ways;
 
 use crate::{
     clock::Clock,
-    import::{self, etcd_data},
+    import::etcd_data,
     limits::descriptors,
     net::{
         listen::{self, Endpoint},
@@ -33,7 +33,7 @@ use crate::{
         transport::PeerTls,
     },
     random,
-    storage::{aside, data_dir::DataDir, keep_files_private},
+    storage::{data_dir::DataDir, keep_files_private, unfinished::require_finished_restore},
     telemetry::{member_names::MEMBER_NAMES, threads},
     url::Url,
 };
@@ -163,14 +163,12 @@ fn open_directory(config: &Config) -> Result<DataDir> {
     // because other users may need access to a Unix socket.
     keep_files_private();
     own_backup::master_key::announce_sharing(config);
-    import::require_finished_restore(&config.data_dir)?;
+    require_finished_restore(&config.data_dir)?;
     etcd_data::take_over(config)?;
     let mut directory = DataDir::open(&config.data_dir, config.wal_dir.as_deref())?;
-    restore::discard_unfinished(&directory)?;
     if let Some(keeper) = directory.unlock(config.encryption_key_file.as_deref())? {
         keeper.start().map_err(no_thread)?;
     }
-    aside::finish(&directory)?;
     Ok(directory)
 }
 

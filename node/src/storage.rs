@@ -1,15 +1,18 @@
 //! Files of the data directory: the write-ahead log (WAL), the state store, and their encryption.
 
-pub(crate) mod aside;
+pub mod aside;
 mod budget;
 pub mod data_dir;
 pub mod durable;
 pub(crate) mod earlier;
+pub mod earlier_moves;
 pub mod encryption;
 pub mod error;
+pub mod moves;
 pub mod owner;
 pub mod space;
 pub mod state;
+pub mod unfinished;
 pub mod wal;
 
 use nix::sys::stat::{Mode, umask};

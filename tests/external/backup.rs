@@ -84,8 +84,10 @@ async fn member_list(client: &Client) -> Result<Vec<quorate_web::proto::etcdserv
 
 /// Puts back the files of etcd, which Quorate has kept.
 fn put_back_etcd_files(member: &Member) -> Result<()> {
-    fs::remove_dir_all(member.data_dir.join("member"))?;
-    Ok(fs::rename(member.data_dir.join("member.etcd"), member.data_dir.join("member"))?)
+    let [used, kept] = ["member", "kept"].map(|name| member.data_dir.join(name));
+    fs::rename(used.join("aside/1-etcd"), &kept)?;
+    fs::remove_dir_all(&used)?;
+    Ok(fs::rename(kept, used)?)
 }
 
 /// Starts Quorate with the flags and files of an etcd that has ended, and then etcd again.
@@ -170,7 +172,7 @@ async fn quorate_imports_etcd_with_any_wal_dir() -> Result<()> {
 /// Puts etcd's files back, starts etcd, and then Quorate again, which must not read its own old log.
 async fn return_to_etcd(member: &mut Member, wal: &Path, expected: &[String]) -> Result<()> {
     put_back_etcd_files(member)?;
-    for file in fs::read_dir(wal.join("aside-etcd"))? {
+    for file in fs::read_dir(member.data_dir.join("member/wal"))? {
         let file = file?;
         fs::rename(file.path(), wal.join(file.file_name()))?;
     }

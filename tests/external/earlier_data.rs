@@ -80,6 +80,62 @@ async fn this_release_opens_the_data_of_earlier_releases() -> Result<()> {
     Ok(())
 }
 
+/// That release marked a move by a file. Its log and states were incomplete then, so they must not be opened.
+#[tokio::test]
+async fn this_release_finishes_the_replacement_or_restore_that_the_first_candidate_has_begun() -> Result<()> {
+    let folder = releases().join("0.1.0-rc.1");
+    for (marker, reason) in [("aside.tmp", "replaced"), ("restoring-backup", "unfinished")] {
+        let mut cluster = prepare(false)?;
+        unpack(&archive(&folder, "backup", false), cluster.folder())?;
+        let snapshot = cluster.path("snapshot");
+        let member = &mut cluster.members[0];
+        unpack(&archive(&folder, "data", false), &member.data_dir)?;
+        let files = member.data_dir.join("member");
+        if marker == "aside.tmp" {
+            fs::create_dir(files.join(marker))?;
+            fs::rename(files.join("state"), files.join("aside.tmp/state"))?;
+        } else {
+            fs::write(files.join(marker), "")?;
+        }
+        member.set("--restore-from", &snapshot);
+        member.start().await?;
+        write_probe(member)?;
+        let aside = files.join(format!("aside/1-{reason}"));
+        assert!(aside.join(marker).exists() && aside.join("wal").exists(), "{marker}");
+        member.restart().await?;
+        let read = ask(member, Some(&log_in(member)?), "v3/kv/range", &json!({"key": PROBE}).to_string())?;
+        assert_eq!(read["count"], "1", "{read}");
+    }
+    Ok(())
+}
+
+/// The files of that release stand for the result of its import, and the moves are in its order.
+#[tokio::test]
+async fn this_release_finishes_the_import_that_the_first_candidate_has_begun() -> Result<()> {
+    let folder = releases().join("0.1.0-rc.1");
+    for has_moved_logs in [false, true] {
+        let mut of_etcd = Cluster::start(Server::Etcd, 1, &[]).await?;
+        of_etcd.members[0].stop().await?;
+        let mut cluster = prepare(false)?;
+        let member = &mut cluster.members[0];
+        harness::files::copy(&of_etcd.members[0].data_dir, &member.data_dir)?;
+        let root = member.data_dir.clone();
+        let rename = |from: &str, to: &str| fs::rename(root.join(from), root.join(to));
+        unpack(&archive(&folder, "data", false), &root.join("member/quorate-importing"))?;
+        fs::create_dir_all(root.join("member.etcd/snap"))?;
+        rename("member/snap/db", "member.etcd/snap/db")?;
+        if has_moved_logs {
+            rename("member/wal", "member.etcd/wal")?;
+        }
+        let log = if has_moved_logs { "member/wal" } else { "member/wal/quorate-importing" };
+        rename("member/quorate-importing/member/wal", log)?;
+        member.start().await?;
+        assert_eq!(answers(member)?, expected(&folder)?);
+        write_probe(member)?;
+    }
+    Ok(())
+}
+
 /// The archive is the snapshot of 0.1.0-rc.1 after a restore with the default bump, a start, one put and a kill.
 #[tokio::test]
 async fn this_release_opens_a_log_that_skips_revisions_after_a_restore() -> Result<()> {

@@ -85,8 +85,10 @@ async fn links_and_mounts_stay_where_they_are() -> Result<()> {
             None => symlink(&disk, &place)?,
         }
         crate::backup::assert_starts_with(member, Server::Quorate, &expected).await?;
-        let log = if directory == "member" { disk.join("wal") } else { disk };
-        assert!(log.join("aside-etcd/0000000000000000-0000000000000000.wal").exists(), "{}", log.display());
+        let log = if directory == "member" { disk.join("wal") } else { disk.clone() };
+        let home = if directory == "member" || is_mount { disk } else { member.data_dir.join("member") };
+        let moved = home.join("aside/1-etcd/wal/0000000000000000-0000000000000000.wal");
+        assert!(moved.exists(), "{}", moved.display());
         let is_segment = |file: fs::DirEntry| file.path().extension().is_some_and(|found| found == "wal");
         assert!(fs::read_dir(&log)?.flatten().any(is_segment), "{directory}, mounted: {is_mount}");
     }

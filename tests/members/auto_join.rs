@@ -125,7 +125,10 @@ async fn a_damaged_member_is_replaced_once_despite_crashes() -> Result<()> {
     member.wait_logged(&["has no usable data"]).await?;
     member.kill()?;
     member.spawn()?;
-    eventually("the files are moved", async || Ok(member.data_dir.join("member/aside-1").exists())).await?;
+    eventually("the files are moved", async || {
+        Ok(member.data_dir.join("member/aside/1-replaced/state").exists())
+    })
+    .await?;
     let applicant = fs::read(member.data_dir.join("member/applicant"))?;
     for crash in 0..sized(3, 50) {
         member.kill()?;
@@ -135,7 +138,7 @@ async fn a_damaged_member_is_replaced_once_despite_crashes() -> Result<()> {
     member.wait_ready().await?;
     assert_ne!(member.id().await?, old);
     assert_eq!(fs::read(member.data_dir.join("member/owner"))?, applicant);
-    assert!(member.data_dir.join("member/wal/aside-1").exists());
+    assert!(member.data_dir.join("member/aside/1-replaced/wal").exists());
     assert!(value(member, "k0").await? == large);
     wait_whole(&cluster).await
 }
@@ -237,7 +240,7 @@ async fn a_cluster_grows_and_shrinks_and_accepts_old_disks_again() -> Result<()>
 
     scale(&mut cluster, 5).await?;
     for member in &cluster.members[3..] {
-        assert!(member.data_dir.join("member/aside-1").exists());
+        assert!(member.data_dir.join("member/aside/1-replaced/state").exists());
         assert_eq!(value(member, "k").await?, "v");
     }
     Ok(())

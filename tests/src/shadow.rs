@@ -4,14 +4,11 @@ use crate::{member::Member, process::Process, programs, wait::eventually};
 use anyhow::{Context as _, Result};
 use std::{fs, path::Path, process::Command};
 
-/// The message of a member that has started with the state of a shadow.
-pub const TOOK_OVER: &str = "took over the state of the shadow";
-
 /// Starts a shadow that compares every second, and waits until it follows. `flags` may name other endpoints.
 pub async fn start(member: &Member, flags: &[String]) -> Result<Process> {
     let shadow = spawn(&programs::quorate()?, member, flags)?;
     shadow.wait_logged(&["following member"]).await?;
-    // Beside other tests, the lowest priority would leave it no time to answer a starting member.
+    // Beside other tests, the lowest priority would leave it no time.
     let threads =
         fs::read_dir(format!("/proc/{}/task", shadow.pid()?))?.flatten().map(|thread| thread.file_name());
     let changed = Command::new("renice")

@@ -120,6 +120,8 @@ pub enum ApiError {
     NotFinalized(String),
     /// A member would miss, or has missed, that authentication is enabled; the text says which.
     MemberStaysOpen(String),
+    /// No member may be removed while the cluster has the alarm for newer data.
+    MayHaveNewerData,
     /// The gateway has no endpoint at this path.
     NotFound,
     /// The endpoint exists, but not for this HTTP method.
@@ -265,6 +267,11 @@ impl ApiError {
             Self::NotFinalized(reason) => {
                 reply(FailedPrecondition, format!("cannot finalize the upgrade: {reason}"))
             }
+            Self::MayHaveNewerData => reply(
+                FailedPrecondition,
+                "cannot remove a member: this cluster has gone back in time, and that member may have the only copy \
+                 of the newer data; run `quorate status`",
+            ),
             Self::MemberStaysOpen(reason) => {
                 reply(FailedPrecondition, format!("cannot enable authentication on all members: {reason}"))
             }

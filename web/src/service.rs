@@ -475,6 +475,20 @@ impl<B: Backend> Service<B> {
         })
     }
 
+    /// As [`Self::recorded_view`], for a read of keys. A cluster that has gone back in time lacks acknowledged writes,
+    /// so none of its answers is linearizable. Its operator still needs the members, the alarms and a snapshot.
+    pub(crate) async fn view_of_keys(
+        &self,
+        consistency: Consistency,
+        step: &mut Step<'_>,
+    ) -> Result<Arc<View<B::Reader>>, ApiError> {
+        let view = self.recorded_view(consistency, step).await?;
+        if consistency == Consistency::Linearizable && view.is_superseded() {
+            return Err(RequestError::Corrupt.into());
+        }
+        Ok(view)
+    }
+
     /// Runs a read that has no slices, and does the work of reading `bytes`: directly, or in one turn.
     pub(crate) async fn read<T: Send + 'static>(
         &self,

@@ -1,6 +1,6 @@
 //! Compares a state of Quorate with a database of etcd, row by row. The v2 store is not in the database.
 
-use crate::buckets::{Bucket, change_key};
+use crate::buckets::Bucket;
 use crate::etcd_state::EtcdState;
 use crate::import::{change_id, key_value};
 use crate::reader::{Database, FileBytes, FileDamage};
@@ -49,7 +49,7 @@ pub struct Difference {
 }
 
 impl Difference {
-    /// Compares the changes from the revision `from` through the newest one in the database.
+    /// Compares the changes through the newest one in the database.
     ///
     /// # Errors
     /// The database or the state cannot be read.
@@ -57,23 +57,21 @@ impl Difference {
         view: &View<R>,
         database: &Database<impl FileBytes>,
         state: &EtcdState,
-        from: Revision,
     ) -> Result<Option<Self>, FileDamage> {
-        let from = RevisionId { main: from, sub: 0 };
         let mut walk = KeyWalk {
             view,
             state,
             compacted: view.compact_revision().max(state.compact_revision),
-            next: Some(from),
+            next: Some(RevisionId { main: Revision(0), sub: 0 }),
             own: VecDeque::new(),
             only_in_etcd: BTreeMap::new(),
             first: None,
         };
         if let Some(keys) = database.bucket(Bucket::Key)? {
-            database.rows_near(&keys, &change_key(from, false), &mut |key, row| {
+            database.rows(&keys, &mut |key, row| {
                 let (id, is_tombstone) = change_id(key)?;
                 // `etcdutl snapshot restore --bump-revision` writes an empty row.
-                if id < from || row.is_empty() { Ok(()) } else { walk.take(id, is_tombstone, row) }
+                if row.is_empty() { Ok(()) } else { walk.take(id, is_tombstone, row) }
             })?;
         }
         let end = RevisionId { main: database.newest_revision()?.next(), sub: 0 };

@@ -106,7 +106,7 @@ impl<F: FileBytes> Database<F> {
     /// [`FileDamage`]
     pub fn buckets(&self) -> Result<Vec<BucketFound>, FileDamage> {
         let mut found = Vec::new();
-        self.walk(self.meta.root, &[], &mut |name, value, is_bucket| {
+        self.walk(self.meta.root, &mut |name, value, is_bucket| {
             if !is_bucket {
                 return Err("a row is outside of a bucket".into());
             }
@@ -158,21 +158,11 @@ impl<F: FileBytes> Database<F> {
     /// # Errors
     /// [`FileDamage`], also if `visit` rejects a row.
     pub fn rows(&self, bucket: &BucketFound, visit: Visit<'_>) -> Result<(), FileDamage> {
-        self.rows_near(bucket, &[], visit)
-    }
-
-    /// As [`Self::rows`], without the leaves that have only keys before `from`.
-    pub(super) fn rows_near(
-        &self,
-        bucket: &BucketFound,
-        from: &[u8],
-        visit: Visit<'_>,
-    ) -> Result<(), FileDamage> {
         let mut visit = |key: &[u8], value: &[u8], is_bucket: bool| {
             if is_bucket { Err("a bucket is nested in another one".into()) } else { visit(key, value) }
         };
         match &bucket.place {
-            Place::Page(root) => self.walk(*root, from, &mut visit),
+            Place::Page(root) => self.walk(*root, &mut visit),
             Place::Inline(page) => {
                 let rows = Header::read(page)
                     .filter(|header| header.kind == Kind::Leaf as u16)
@@ -192,7 +182,7 @@ impl<F: FileBytes> Database<F> {
 
     /// Visits the rows below a page. Each page is read at most once, so a damaged file causes no endless
     /// loop.
-    fn walk(&self, root: u64, from: &[u8], visit: VisitAny<'_>) -> Result<(), FileDamage> {
+    fn walk(&self, root: u64, visit: VisitAny<'_>) -> Result<(), FileDamage> {
         let words = usize::try_from(self.meta.pages.div_ceil(64)).expect("the number of pages was checked");
         let mut visited = vec![0_u64; words];
         let mut last_key = None;
@@ -216,9 +206,7 @@ impl<F: FileBytes> Database<F> {
                     .try_for_each(|row| visit_leaf_row(&node, row, &mut last_key, visit))
                     .map_err(damage)?;
             } else {
-                let is_passed = |row: &usize| branch_key(&node, *row).is_some_and(|key| key < from);
-                let first = (1..header.rows).take_while(is_passed).count();
-                let children = (first..header.rows).rev().map(|row| {
+                let children = (0..header.rows).rev().map(|row| {
                     u64_at(&node, HEADER_BYTES + row * ROW_BYTES + 8).map(|child| (child, depth + 1))
                 });
                 let children: Option<Vec<_>> = children.collect();
@@ -247,12 +235,6 @@ impl<F: FileBytes> Database<F> {
             if pages == 1 { first } else { self.file.read(offset, (header.overflow + 1) * page_bytes)? };
         Ok((header, node))
     }
-}
-
-/// The first key below a row of a branch.
-fn branch_key(branch: &[u8], row: usize) -> Option<&[u8]> {
-    let head = HEADER_BYTES + row * ROW_BYTES;
-    branch.get(head..)?.get(u32_at(branch, head)? as usize..)?.get(..u32_at(branch, head + 4)? as usize)
 }
 
 /// The key of the last row of a leaf.

@@ -121,14 +121,14 @@ impl Plan {
     }
 }
 
-/// The response to an [`Application`]. Append-only: the variant numbers are on the wire.
+/// The response to a process that wants to join, with or without an [`Application`]. Append-only: the variant numbers are on the wire.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum JoinReply {
     /// The process is an applicant, too. It has this id, and is ready for this plan.
     Applying(MemberId, Option<Plan>),
     /// The process has founded a cluster, see [`Plan::is_open`].
     Founded(Plan),
-    /// The committed members, including the applicant.
+    /// The members at some moment after the request. After an application, they include the applicant.
     Accepted(ClusterMembers),
     /// The id of the application cannot be used any more.
     Spent,

@@ -9,6 +9,7 @@
 //! [`Roster::needs_no_quorum`]: crate::cluster::admission::Roster::needs_no_quorum
 
 use crate::cluster::admission::{AdmissionError, ClusterMember, ClusterMembers};
+use crate::cluster::auto_join::JoinReply;
 use crate::consensus::Configuration;
 use crate::types::{LineageId, MemberId};
 use crate::wal::Identity;
@@ -19,7 +20,6 @@ use alloc::{
     vec::Vec,
 };
 use core::{fmt, time::Duration};
-use serde::{Deserialize, Serialize};
 
 /// After this time without an answer the process gives up, as in etcd.
 pub const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,15 +28,6 @@ pub const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// After this time without a quorum, a member answers from its log.
 pub const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_500);
-
-/// A member's answer to the question which members its cluster has.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum ClusterReply {
-    /// The members at some moment after the question.
-    Members(ClusterMembers),
-    /// The member does not know yet: ask again later.
-    Unknown(String),
-}
 
 /// The *place* of a new process in a running cluster: its ids, and the list of members.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -172,18 +163,14 @@ impl Joining {
         self.initial_cluster.iter().filter(|(member, _)| **member != self.name)
     }
 
-    /// Handles a member's answer, or the failure to get one. If this returns no place, ask that member again
+    /// Handles a member's answer. If this returns no place, ask that member again
     /// after [`ASK_AGAIN_AFTER`].
     ///
     /// # Errors
     /// Why asking again cannot help.
-    pub fn on_answer(
-        &mut self,
-        member: &str,
-        answer: Result<ClusterReply, String>,
-    ) -> Result<Option<Place>, JoinError> {
+    pub fn on_answer(&mut self, member: &str, answer: JoinReply) -> Result<Option<Place>, JoinError> {
         let said = match answer {
-            Ok(ClusterReply::Members(running)) => match self.place(running) {
+            JoinReply::Accepted(running) => match self.place(running) {
                 Ok(place) => return Ok(Some(place)),
                 Err(error) => {
                     if matches!(self.said.get(member), Some(Said::Rejected(before)) if *before == error) {
@@ -192,7 +179,10 @@ impl Joining {
                     Said::Rejected(error)
                 }
             },
-            Ok(ClusterReply::Unknown(reason)) | Err(reason) => Said::Nothing(reason),
+            JoinReply::Wait(reason) | JoinReply::Foreign(reason) => Said::Nothing(reason),
+            JoinReply::Applying(..) | JoinReply::Founded(_) | JoinReply::Spent | JoinReply::Running(_) => {
+                Said::Nothing("is starting itself".into())
+            }
         };
         self.said.insert(member.to_string(), said);
         Ok(None)
@@ -277,18 +267,18 @@ mod tests {
         )
     }
 
-    fn running(members: &[(u64, &str, bool)]) -> Result<ClusterReply, String> {
+    fn running(members: &[(u64, &str, bool)]) -> JoinReply {
         let member = |&(id, text, has_started): &(u64, &str, bool)| ClusterMember {
             member: MemberId(id),
             peer_urls: urls(text),
             is_learner: !has_started,
             has_started,
         };
-        Ok(ClusterReply::Members(ClusterMembers {
+        JoinReply::Accepted(ClusterMembers {
             cluster: ClusterId(7),
             members: members.iter().map(member).collect(),
             lineage: None,
-        }))
+        })
     }
 
     const BOTH: [(&str, &str); 2] = [("old", "http://a:1"), ("new", "http://b:1")];
@@ -368,7 +358,7 @@ mod tests {
     fn giving_up_reports_the_answer_of_each_member() {
         assert_eq!(joining(&BOTH[1..]).give_up(), JoinError::Alone);
         let mut unanswered = joining(&BOTH);
-        assert_eq!(unanswered.on_answer("old", Err("connection refused".into())), Ok(None));
+        assert_eq!(unanswered.on_answer("old", JoinReply::Wait("connection refused".into())), Ok(None));
         let text = unanswered.give_up().to_string();
         assert!(
             text.contains("(old: connection refused)") && text.contains("--initial-cluster-state=new"),

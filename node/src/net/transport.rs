@@ -27,7 +27,7 @@ mod upgrade;
 
 use crate::{clock::Clock, limits::byte_budget::ByteBudget, net::Stream, telemetry::throttle::Throttle};
 pub(crate) use clocks::MemberClocks;
-pub(crate) use dial::{ask, request_join, request_members};
+pub(crate) use dial::{ask, request_join};
 use frame::{FrameReader, RECEIVE_BYTES};
 use hello::{HelloReply, PROTOCOL, PeerIdentity};
 use limits::{HELLO_BYTES, SILENCES_MAX};

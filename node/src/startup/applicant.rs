@@ -73,7 +73,7 @@ pub(super) fn run(
         let member = kept.take().unwrap_or_else(|| MemberId(u64::from_le_bytes(random())));
         owner::record_applicant(root, member)?;
         let request =
-            JoinRequest::Apply(application(config, &founding, member, lineage.filter(|_| has_data)));
+            JoinRequest::Join(Some(application(config, &founding, member, lineage.filter(|_| has_data))));
         let (plan, now) = (may_found.then(|| plan(config, &founding)), Clock.now().monotonic);
         let applicant = RefCell::new(Applicant::new(
             member,

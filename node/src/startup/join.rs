@@ -1,13 +1,14 @@
 //! Asks the members of a running cluster for the id of a new member. [`Joining`] evaluates the answers.
 
 use crate::{
-    net::transport::{self, PeerTls, hello::ClusterReply},
+    net::transport::{PeerTls, hello::JoinRequest, request_join},
     url::Url,
 };
 use anyhow::{Result, bail};
 use futures::{StreamExt, stream::FuturesUnordered};
 use quorate_config::resolve::lead_to_same;
 use quorate_core::cluster::admission::ClusterMembers;
+use quorate_core::cluster::auto_join::JoinReply;
 use quorate_core::cluster::joining::{ASK_AGAIN_AFTER, JOIN_TIMEOUT, Joining, Place};
 use quorate_core::wal::Identity;
 use std::{collections::BTreeMap, time::Duration};
@@ -33,13 +34,15 @@ pub async fn join(
     let mut joining = Joining::new(texts.collect(), name.to_owned()).known_as(known);
     let ask = |member, pause, before| async move {
         sleep(pause).await;
-        let mut answer = transport::request_members(&initial_cluster[&member], tls).await;
-        if let Ok(ClusterReply::Members(running)) = answer {
+        let urls: Vec<String> = initial_cluster[&member].iter().map(ToString::to_string).collect();
+        let mut answer =
+            request_join(&urls, tls, &JoinRequest::Join(None)).await.unwrap_or_else(JoinReply::Wait);
+        if let JoinReply::Accepted(running) = answer {
             let flags = initial_cluster.clone();
             let members = spawn_blocking(move || use_urls_of_flags(running, &flags)).await;
-            answer = members.map(ClusterReply::Members).map_err(|error| error.to_string());
+            answer = members.map_or_else(|error| JoinReply::Wait(error.to_string()), JoinReply::Accepted);
         }
-        if let Ok(ClusterReply::Unknown(reason)) | Err(reason) = &answer
+        if let JoinReply::Wait(reason) = &answer
             && before != *reason
         {
             tracing::warn!(target: "quorate", member, error = reason, "failed to get cluster response");
@@ -50,10 +53,7 @@ pub async fn join(
         joining.others().map(|(member, _)| ask(member.clone(), Duration::ZERO, String::new())).collect();
     let deadline = Instant::now() + JOIN_TIMEOUT;
     while let Ok(Some((member, answer))) = timeout_at(deadline, asked.next()).await {
-        let reason = match &answer {
-            Ok(ClusterReply::Unknown(reason)) | Err(reason) => reason.clone(),
-            Ok(ClusterReply::Members(_)) => String::new(),
-        };
+        let reason = if let JoinReply::Wait(reason) = &answer { reason.clone() } else { String::new() };
         if let Some(place) = joining.on_answer(&member, answer).map_err(anyhow::Error::msg)? {
             return Ok(place);
         }

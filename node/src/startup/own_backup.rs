@@ -51,7 +51,7 @@ use tokio::{
 };
 
 /// The directory, in the data directory, for temporary files.
-pub(crate) const FOLDER: &str = "quorate-backup-work";
+pub const FOLDER: &str = "quorate-backup-work";
 /// The exit code of a child that must not write to the backup.
 pub const REFUSED: u8 = 20;
 /// As [`REFUSED`], if the backup proves that the cluster went back in time.

@@ -7,7 +7,9 @@ use super::{
 use crate::{
     random,
     storage::{
+        aside::Reason,
         data_dir::DataDir,
+        moves::Plan,
         owner,
         state::{FjallReader, StateStore, memtable_bytes, unpersisted_bytes},
         wal,
@@ -46,6 +48,7 @@ use std::{
     thread,
     time::Instant,
 };
+use tempfile::TempDir;
 
 /// Asks the running cluster for the id of this member and the other members. The argument is the identity in
 /// the log, if there is a log.
@@ -217,7 +220,13 @@ impl<'a> Inspected<'a> {
             bail!(self.breakage(error).text);
         }
         let Self { files, found: Found { log, state, machine, state_number }, decision, phases, .. } = self;
-        let store = state.map_err(anyhow::Error::msg)?.store;
+        let store = match state.map_err(anyhow::Error::msg)? {
+            Stored { store, copy: None, .. } => store,
+            // Without a log, only an empty state gets here.
+            Stored { .. } => {
+                StateStore::open(&directory.states().path(state_number), memory, directory.data_key())?
+            }
+        };
         let founded = decision == Start::BeginAsNew;
         let mut entries = Vec::new();
         let identity::Place { identity, configuration: bootstrap, lineage: joined } = match origin {
@@ -289,6 +298,9 @@ impl Found {
     /// through `applied` are not kept in memory. `read` is called with the size of each segment that is not
     /// spare.
     ///
+    /// Opening a store cuts off the torn end of its journal, with the premise that the log has those entries. So the log
+    /// comes first, and without an intact log of this member, only a copy of the store is opened.
+    ///
     /// # Errors
     /// The data directory cannot be listed, or a thread cannot start. Damage is no error.
     pub fn read(
@@ -299,34 +311,31 @@ impl Found {
         read: &dyn Fn(usize),
         phases: &mut Phases,
     ) -> Result<Self> {
-        let contents = read_ahead(segments)?;
         let states = directory.states();
         let oldest = states.oldest().with_context(|| unreadable(directory))?;
         crate::storage::earlier::reject(&states.path(oldest))?;
-        let mut state = open_state(directory, &states.path(oldest), memory);
-        phases.state_ms = phases.lap();
-        let stored = state.as_ref().ok().and_then(|state| state.applied);
-        let skipped = stored.map_or(applied, |stored| stored.index);
-        let mut log = read_log(segments, &contents, skipped, cipher(directory), read);
-        let state_number = log.as_ref().map_or(oldest, |log| log.state);
-        if state_number != oldest {
-            // The process ended after it had installed a snapshot and before it had deleted the previous
-            // state.
-            let path = states.path(state_number);
-            state = match path.try_exists() {
-                Ok(true) => open_state(directory, &path, memory),
-                Ok(false) => Err(ReadFailed::Damaged("the directory does not exist".into())),
-                Err(error) => Err(ReadFailed::Rejected(error.to_string())),
-            };
-            let stored = state.as_ref().ok().and_then(|state| state.applied);
-            let reached = stored.map_or(applied, |stored| stored.index);
-            if reached < skipped {
-                // The first read of the log skipped the entries that the oldest state had applied, but the
-                // current state needs some of them.
-                log = read_log(segments, &read_ahead(segments)?, reached, cipher(directory), &|_| {});
-            }
-        }
+        let mut log = read_log(segments, &read_ahead(segments)?, LogIndex(u64::MAX), cipher(directory), read);
         phases.log_ms = phases.lap();
+        let is_own =
+            |log: &Recovered| matches!(owner::conflict(directory.root(), log.identity.member), Ok(None));
+        // The process may have ended after it had installed a snapshot and before it had deleted the previous state.
+        let state_number = log.as_ref().map_or(oldest, |log| log.state);
+        let path = states.path(state_number);
+        let state = match path.try_exists() {
+            Ok(false) if state_number != oldest => {
+                Err(ReadFailed::Damaged("the directory does not exist".into()))
+            }
+            Ok(_) => open_state(directory, &path, memory, log.as_ref().is_ok_and(is_own)),
+            Err(error) => Err(ReadFailed::Rejected(error.to_string())),
+        };
+        phases.state_ms = phases.lap();
+        let reached =
+            state.as_ref().ok().and_then(|state| state.applied).map_or(applied, |stored| stored.index);
+        if log.as_ref().is_ok_and(|log| reached < log.planner.end().index) {
+            // The whole log may not fit into memory, and only the state tells which entries are needed.
+            log = read_log(segments, &read_ahead(segments)?, reached, cipher(directory), &|_| {});
+            phases.log_ms += phases.lap();
+        }
         Ok(Self { log, state, machine: None, state_number })
     }
 
@@ -391,12 +400,10 @@ fn tidy_log(directory: &DataDir, files: &wal::Listing, founded: bool) -> Result<
         tracing::warn!(target: "quorate", path = %path.display(), "ignored file in WAL directory");
     }
     files.remove_unfinished()?;
-    if founded && let Some(aside) = files.move_aside(directory.wal())? {
-        tracing::warn!(
-            target: "quorate", moved_to = %aside.display(),
-            "an earlier start was interrupted before its first write; its files were moved aside, and this \
-             member starts as new"
-        );
+    if founded {
+        let mut plan = Plan::new(directory.root(), directory.wal(), Reason::Unfinished);
+        plan.put_aside(files.paths());
+        plan.run()?;
     }
     Ok(())
 }
@@ -456,13 +463,26 @@ pub struct Stored {
     pub store: StateStore,
     /// The last entry whose changes are stored. `None` if the store is empty.
     pub applied: Option<LogId>,
+    /// Has the files of `store`, if the real ones must stay as they are.
+    copy: Option<TempDir>,
 }
 
-fn open_state(directory: &DataDir, path: &Path, memory: MemoryBudget) -> Result<Stored, ReadFailed> {
-    let open = if directory.is_copy() { StateStore::open_copy } else { StateStore::open };
-    let store = open(path, memory, directory.data_key())?;
+fn open_state(
+    directory: &DataDir,
+    path: &Path,
+    memory: MemoryBudget,
+    may_repair: bool,
+) -> Result<Stored, ReadFailed> {
+    let has_files = || fs::read_dir(path).is_ok_and(|mut files| files.next().is_some());
+    let copy = (!may_repair && !directory.is_copy() && has_files()).then(|| directory.copy_state(path));
+    let copy = copy
+        .transpose()
+        .map_err(|error| ReadFailed::Rejected(format!("cannot copy its journals: {error}")))?;
+    let (copy, opened) = copy.map_or((None, path.into()), |(copy, opened)| (Some(copy), opened));
+    let open = if directory.is_copy() || copy.is_some() { StateStore::open_copy } else { StateStore::open };
+    let store = open(&opened, memory, directory.data_key())?;
     let applied = stored_applied(&store.reader())?;
-    Ok(Stored { store, applied })
+    Ok(Stored { store, applied, copy })
 }
 
 /// The limits of the state machine that follow from the memory budget.
@@ -557,8 +577,7 @@ impl Content {
     }
 }
 
-/// Reads the segments on a thread: the first while the state store opens, then each while the previous one is
-/// processed.
+/// Reads the segments on a thread, each while the previous one is processed.
 fn read_ahead(segments: &[(SegmentId, PathBuf)]) -> Result<mpsc::Receiver<io::Result<Content>>> {
     let segments = segments.to_vec();
     let (sender, contents) = mpsc::sync_channel(0);

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     net::{listen::Endpoint, transport::PeerTls},
-    storage::{aside, data_dir::DataDir},
+    storage::{aside::Reason, data_dir::DataDir, earlier_moves},
 };
 use actix_rt::SystemRunner;
 use anyhow::{Context as _, Result, bail};
@@ -21,7 +21,7 @@ use quorate_core::{
     },
     types::MemberId,
 };
-use std::time::Duration;
+use std::path::PathBuf;
 
 /// The parts of a starting member that a tool lacks: its other flags, and its network.
 pub(super) struct Process<'a> {
@@ -93,7 +93,7 @@ pub(super) fn enter(
         Way::Join { place, replaces: false } => found.open(Origin::Place(place))?,
         Way::Join { place, replaces: true } => {
             drop(found);
-            aside::move_all(directory)?;
+            directory.replace_files(Reason::Replaced, None)?;
             inspect()?.open(Origin::Place(place))?
         }
         Way::Leave => return Ok(Entered::Removed(found.member().unwrap_or_default())),
@@ -128,11 +128,17 @@ fn begin(
         is_forced,
         is_sole: flags.founding.as_ref().is_ok_and(|founding| founding.members.len() == 1),
     };
-    let replaced = Replaced {
-        ever: aside::count_within(directory, Duration::MAX),
-        recently: aside::count_within(directory, REPLACEMENTS_PERIOD),
+    Ok(Starter::begin(flags, data, count_replaced(directory)))
+}
+
+fn count_replaced(directory: &DataDir) -> Replaced {
+    let root = directory.root();
+    let folders = [Reason::Replaced.folders(&root.join("member")), earlier_moves::replaced(root)].concat();
+    let is_recent = |folder: &&PathBuf| {
+        let moved = folder.metadata().and_then(|found| found.modified());
+        moved.is_ok_and(|moved| moved.elapsed().unwrap_or_default() < REPLACEMENTS_PERIOD)
     };
-    Ok(Starter::begin(flags, data, replaced))
+    Replaced { ever: folders.len(), recently: folders.iter().filter(is_recent).count() }
 }
 
 fn continue_alone(

@@ -1,67 +1,104 @@
-//! The files of replaced members: `member/aside-N` has the states, and `aside-N` in the directory of the log has
-//! the segments. Only an operator deletes them.
+//! The one place for files that a member no longer uses: `member/aside/N-reason`. A directory on another file system,
+//! such as that of the log, has an `aside` of its own, because no rename leaves a file system.
 
-use crate::storage::{data_dir::DataDir, durable, wal};
-use anyhow::{Context as _, Result};
-use quorate_core::types::StateNumber;
+use crate::storage::durable;
+use serde::{Deserialize, Serialize};
 use std::{
     fs, io,
+    os::unix::fs::{MetadataExt as _, chown},
     path::{Path, PathBuf},
-    time::Duration,
 };
 
-const PREFIX: &str = "aside-";
-/// While this directory exists, the log and the states may be incomplete, and must not be opened.
-const UNFINISHED: &str = "member/aside.tmp";
+/// The name of the place within its directory.
+pub const FOLDER: &str = "aside";
 
-/// Moves the log and all states aside. They must be closed.
-pub(crate) fn move_all(directory: &DataDir) -> Result<()> {
-    let unfinished = directory.root().join(UNFINISHED);
-    let created = fs::create_dir(&unfinished).and_then(|()| durable::sync_name(&unfinished));
-    created.with_context(|| format!("cannot create {}", unfinished.display()))?;
-    finish(directory)
+/// Why files were put aside.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Reason {
+    /// A new member or a backup has taken the place of this log and state.
+    Replaced,
+    /// A first start or a restore was interrupted, so no member has run with these files.
+    Unfinished,
+    /// The state store could not be used, and was rebuilt.
+    Damaged,
+    /// The state differed from that of the majority, which may be wrong.
+    Diverged,
+    /// Another program has put a file into the state store.
+    Stray,
+    /// The files of etcd, after their import.
+    Etcd,
+    /// The files of Quorate, after the way back to etcd.
+    Quorate,
 }
 
-/// Completes an interrupted [`move_all`], if there is one.
-pub(crate) fn finish(directory: &DataDir) -> Result<()> {
-    let unfinished = directory.root().join(UNFINISHED);
-    let failed = || format!("cannot move files to {}; check the disk", unfinished.display());
-    if unfinished.try_exists().with_context(failed)? {
-        let log = wal::list(directory.wal())?.move_aside(directory.wal())?.unwrap_or_default();
-        let states = move_states(directory, &unfinished).with_context(failed)?;
-        tracing::warn!(
-            target: "quorate", log = %log.display(), states = %states.display(),
-            "moved the files of the replaced member aside; delete them when you no longer need them"
-        );
-    }
-    Ok(())
-}
-
-fn move_states(directory: &DataDir, unfinished: &Path) -> io::Result<PathBuf> {
-    let member = durable::parent(unfinished);
-    for entry in fs::read_dir(member)?.collect::<io::Result<Vec<_>>>()? {
-        let target = unfinished.join(entry.file_name());
-        // If the target exists, an earlier attempt has moved the state, and this one is new and empty.
-        if entry.file_name().to_string_lossy().starts_with("state") && !target.try_exists()? {
-            durable::rename(&entry.path(), &target)?;
+impl Reason {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Replaced => "replaced",
+            Self::Unfinished => "unfinished",
+            Self::Damaged => "damaged",
+            Self::Diverged => "diverged",
+            Self::Stray => "stray",
+            Self::Etcd => "etcd",
+            Self::Quorate => "quorate",
         }
     }
-    fs::create_dir_all(directory.states().path(StateNumber(0)))?;
-    durable::sync_directory(member)?;
-    let mut names = (1_u64..).map(|number| member.join(format!("{PREFIX}{number}")));
-    let aside = names.find(|aside| !aside.exists()).expect("numbers do not end");
-    durable::rename(unfinished, &aside)?;
-    Ok(aside)
+
+    /// The folders with this reason in the `aside` of a directory, oldest first.
+    #[must_use]
+    pub fn folders(self, directory: &Path) -> Vec<PathBuf> {
+        let own = numbered(directory).into_iter().filter(|(_, reason)| reason == self.name());
+        own.map(|(number, _)| directory.join(self.folder(number))).collect()
+    }
+
+    /// A relative path that is free in each of the directories, so that the parts of one change have one name.
+    pub(super) fn next_folder(self, directories: &[&Path]) -> PathBuf {
+        let used = directories.iter().flat_map(|directory| numbered(directory));
+        self.folder(used.map(|(number, _)| u64::from(number)).max().unwrap_or(0) + 1)
+    }
+
+    fn folder(self, number: impl Into<u64>) -> PathBuf {
+        Path::new(FOLDER).join(format!("{}-{}", number.into(), self.name()))
+    }
 }
 
-/// How often files were moved aside within the last `period`.
-pub(crate) fn count_within(directory: &DataDir, period: Duration) -> usize {
-    let entries = fs::read_dir(directory.root().join("member")).into_iter().flatten().flatten();
-    entries
-        .filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX))
-        .filter_map(|entry| entry.metadata().ok()?.modified().ok())
-        .filter(|moved| moved.elapsed().unwrap_or_default() < period)
-        .count()
+fn numbered(directory: &Path) -> Vec<(u32, String)> {
+    let parse = |entry: fs::DirEntry| {
+        let name = entry.file_name().into_string().ok()?;
+        let (number, reason) = name.split_once('-')?;
+        Some((number.parse().ok()?, reason.to_owned()))
+    };
+    let entries = fs::read_dir(directory.join(FOLDER)).into_iter().flatten().flatten();
+    let mut found: Vec<(u32, String)> = entries.filter_map(parse).collect();
+    found.sort_unstable();
+    found
+}
+
+/// Moves one file or directory into a new folder in the `aside` of `directory`. Returns its new path.
+pub(super) fn put(path: &Path, directory: &Path, reason: Reason) -> io::Result<PathBuf> {
+    let folder = directory.join(reason.next_folder(&[directory]));
+    let target = folder.join(path.file_name().unwrap_or_default());
+    create_folder(&folder)?;
+    durable::rename(path, &target).inspect_err(|_| drop(fs::remove_dir(&folder)))?;
+    durable::sync_name(path)?;
+    Ok(target)
+}
+
+/// Creates a folder and its parents. Each gets the owner and the permissions of its parent, so that the user of the
+/// member can move the files back after root has put them there.
+pub(super) fn create_folder(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    let parent = durable::parent(path);
+    create_folder(parent)?;
+    let model = fs::metadata(parent)?;
+    fs::create_dir(path)?;
+    // Only root may give a directory away, and some file systems have no permissions.
+    let _ = fs::set_permissions(path, model.permissions());
+    let _ = chown(path, Some(model.uid()), Some(model.gid()));
+    durable::sync_name(path)
 }
 
 #[cfg(test)]
@@ -69,24 +106,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_is_completed_after_a_crash_at_any_step() {
-        let states = ["state", "state-1"];
-        for moved in 0..=states.len() {
-            let root = tempfile::tempdir().unwrap();
-            let member = root.path().join("member");
-            let unfinished = root.path().join(UNFINISHED);
-            fs::create_dir_all(&unfinished).unwrap();
-            for (at, state) in states.iter().enumerate() {
-                let parent = if at < moved { &unfinished } else { &member };
-                fs::create_dir_all(parent.join(state).join("rows")).unwrap();
-            }
-            let directory = DataDir::open(root.path(), None).unwrap();
-            finish(&directory).unwrap();
-            for state in states {
-                assert!(member.join("aside-1").join(state).join("rows").exists());
-                assert!(!member.join(state).join("rows").exists());
-            }
-            assert_eq!(count_within(&directory, Duration::MAX), 1);
+    fn all_reasons_share_one_row_of_numbers() {
+        let member = tempfile::tempdir().unwrap();
+        let file = member.path().join("state");
+        for reason in [[Reason::Damaged; 9].as_slice(), &[Reason::Stray, Reason::Damaged]].concat() {
+            fs::write(&file, "").unwrap();
+            assert!(put(&file, member.path(), reason).unwrap().exists() && !file.exists());
         }
+        assert_eq!(Reason::Stray.folders(member.path()), [member.path().join("aside/10-stray")]);
+        assert_eq!(
+            Reason::Damaged.folders(member.path()).pop(),
+            Some(member.path().join("aside/11-damaged"))
+        );
+        assert!(put(&file, member.path(), Reason::Diverged).is_err());
+        assert!(Reason::Diverged.folders(member.path()).is_empty());
     }
 }

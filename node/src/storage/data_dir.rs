@@ -6,9 +6,12 @@ mod states;
 pub use states::{DELETED_EXTENSION, StateDirectories, is_being_deleted};
 
 use crate::storage::{
-    durable,
+    aside::Reason,
+    durable, earlier_moves,
     encryption::{self, DataKey, Keeper},
     error::{Result, StorageError, failed},
+    moves::{self, Plan},
+    unfinished::{self, Unfinished},
     wal,
 };
 use nix::{
@@ -49,8 +52,8 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Locks the data directory, and creates it if it is missing (mode 0700). A directory with other data is
-    /// not changed.
+    /// Locks the data directory, and creates it if it is missing (mode 0700). Finishes an interrupted move. A directory
+    /// with other data is not changed.
     ///
     /// # Errors
     /// [`StorageError`]. Its text contains the directory and the next step.
@@ -71,6 +74,9 @@ impl DataDir {
         };
         make_with(&wal, &mut sync_later)?;
         let wal_lock = lock_wal(&wal, FlockArg::LockExclusiveNonblock)?;
+        moves::finish(root, &wal)?;
+        earlier_moves::finish(root, &wal)?;
+        Unfinished::of_start(root, &wal).remove()?;
         restrict_permissions(&wal);
         let opened =
             Self { root: root.into(), wal, data_key: None, _locks: [Some(lock), wal_lock], copy: None };
@@ -113,6 +119,32 @@ impl DataDir {
         });
         copied.map_err(|error| StorageError::Journals(root.into(), copy.path().into(), error))?;
         Ok(Self { root: copy.path().into(), wal, data_key, _locks: [lock, wal_lock], copy: Some(copy) })
+    }
+
+    /// A state store as [`Self::open_copy`] has it. It is within `member`, because a container may have no other place.
+    pub(crate) fn copy_state(&self, state: &Path) -> io::Result<(TempDir, PathBuf)> {
+        let mut builder = tempfile::Builder::new();
+        let folder =
+            builder.prefix(unfinished::OF_START).rand_bytes(0).tempdir_in(self.root.join("member"))?;
+        let path = folder.path().join("state");
+        copy::link_files(state, &path)?;
+        Ok((folder, path))
+    }
+
+    /// An empty directory with the same data key, for files that [`Self::replace_files`] installs.
+    pub(crate) fn prepare(&self, unfinished: &Unfinished) -> Result<Self> {
+        Ok(Self { data_key: self.data_key(), ..unfinished.create(None)? })
+    }
+
+    /// Moves the log and all states aside, and `new` into their place. All must be closed.
+    pub(crate) fn replace_files(&self, reason: Reason, new: Option<&Unfinished>) -> Result<()> {
+        let mut plan = Plan::new(&self.root, &self.wal, reason);
+        plan.put_aside(wal::list(&self.wal)?.paths().chain(states_in(&self.root)?));
+        let Some(new) = new else { return plan.run().and_then(|()| make(&self.root.join(STATE))) };
+        new.install_log(&mut plan)?;
+        new.install_state(&mut plan)?;
+        plan.run()?;
+        new.remove()
     }
 
     /// Whether the directory must not be changed, see [`Self::open_copy`].
@@ -253,6 +285,30 @@ pub fn logs_of_etcd(directory: &Path) -> Vec<PathBuf> {
     let mut logs: Vec<PathBuf> = files.filter(is_log).collect();
     logs.sort_unstable();
     logs
+}
+
+/// The entries of a directory that have a wanted name, in order.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn files(directory: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>> {
+    let entries = fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let entries = entries.map_err(failed("read", directory))?;
+    let wanted = entries.iter().filter(|entry| entry.file_name().to_str().is_some_and(&is_wanted));
+    let mut paths: Vec<_> = wanted.map(fs::DirEntry::path).collect();
+    paths.sort_unstable();
+    Ok(paths)
+}
+
+/// The directories of all state stores.
+pub(crate) fn states_in(root: &Path) -> Result<Vec<PathBuf>> {
+    let states = StateDirectories::beside(root.join(STATE), None);
+    Ok(states
+        .numbers()
+        .map_err(failed("read", root))?
+        .into_iter()
+        .map(|number| states.path(number))
+        .collect())
 }
 
 /// The separate directory of the log, if there is one. `--wal-dir` may name the default place.

@@ -78,6 +78,16 @@ pub enum StorageError {
     /// Moving the first path to the second has failed.
     #[error("cannot rename {0} to {1}")]
     Rename(PathBuf, PathBuf, #[source] io::Error),
+    /// A step of a saved plan has failed.
+    #[error(
+        "cannot move {0} to {1}; check the disk, --wal-dir, and that all volumes are mounted. The next start continues"
+    )]
+    Move(PathBuf, PathBuf, #[source] io::Error),
+    /// This file should have a saved plan.
+    #[error(
+        "a move of files was interrupted, but its plan in {0} cannot be read; start the release that has written it"
+    )]
+    Plan(PathBuf, #[source] serde_json::Error),
     /// A restore into the data directory has not finished.
     #[error(
         "{root} is incomplete, because `quorate snapshot restore` was interrupted: run \

@@ -32,7 +32,7 @@ pub use backlog::unpersisted_bytes;
 pub(crate) use defragmentation::{Defragmented, Unfinished};
 pub use mark::is_damaged as has_damaged_mark;
 pub use metrics::StoreMetrics;
-pub(crate) use persister::Persister;
+pub use persister::Persister;
 pub use reader::FjallReader;
 pub(crate) use receiving::Receiver;
 pub use tables::check as check_files;
@@ -40,6 +40,7 @@ pub use tables::check as check_files;
 use crate::{
     limits::descriptors::Descriptors,
     storage::{
+        aside::{self, Reason},
         durable,
         encryption::{FileKey, OVERHEAD_BYTES},
     },
@@ -470,15 +471,11 @@ impl StateStore {
         data_key: FileKey,
         what: &str,
     ) -> Result<Self, StateError> {
-        let aside = (1..)
-            .map(|number| PathBuf::from(format!("{}.damaged-{number}", path.display())))
-            .find(|aside| !aside.exists())
-            .expect("numbers do not end");
-        let moved = match fs::rename(path, &aside) {
+        let moved = match aside::put(path, durable::parent(path), Reason::Damaged) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => "no file was left".to_owned(),
-            moved => moved
-                .map(|()| format!("its files were moved to {}", aside.display()))
-                .map_err(failed("move aside", path))?,
+            moved => {
+                format!("its files were moved to {}", moved.map_err(failed("move aside", path))?.display())
+            }
         };
         fs::create_dir(path).map_err(failed("create", path))?;
         sync_name(path)?;

@@ -9,7 +9,7 @@ mod deleter;
 mod preparer;
 
 use crate::{
-    storage::durable,
+    storage::{aside, durable},
     telemetry::{durations::disk_seconds, throttle::Throttle},
 };
 use deleter::Deleter;
@@ -54,10 +54,6 @@ pub const KEPT_LOG_ALARM_BYTES: u64 = 3 << 31;
 const ALARM_INTERVAL: Duration = Duration::from_secs(60);
 /// Ignored in the log directory: `mkfs` creates it in the root of a file system, which may be mounted here.
 pub const LOST_AND_FOUND: &str = "lost+found";
-/// Prefix of directories with segments that were moved aside.
-const ASIDE: &str = "aside-";
-/// Where etcd's log files are kept after an import, if their directory is not the usual one.
-pub const ETCD_ASIDE: &str = "aside-etcd";
 
 /// A failed operation with its file and the error of the system. It is never retried: after a failed sync,
 /// the kernel may have discarded data that was written before.
@@ -212,7 +208,7 @@ pub fn list(directory: &Path) -> Result<Listing, WalError> {
             // Without this file, the end of the log might be missing.
             let message = "not a file of the write-ahead log; move the file out of the directory".to_owned();
             return Err(WalError { operation: "open", path, kind: io::ErrorKind::InvalidData, message });
-        } else if name != LOST_AND_FOUND && !name.starts_with(ASIDE) {
+        } else if name != LOST_AND_FOUND && !name.starts_with(aside::FOLDER) {
             found.foreign.push(path);
         }
     }
@@ -230,25 +226,9 @@ impl Listing {
         self.unfinished.iter().try_for_each(|path| fs::remove_file(path).map_err(failed("remove", path)))
     }
 
-    /// Moves all segments into a new subdirectory, and returns its path. `None`: there are no segments.
-    ///
-    /// # Errors
-    /// Errors of the file system.
-    pub fn move_aside(&self, directory: &Path) -> Result<Option<PathBuf>, WalError> {
-        if self.segments.is_empty() {
-            return Ok(None);
-        }
-        let aside = (1..)
-            .map(|number| directory.join(format!("{ASIDE}{number}")))
-            .find(|aside| !aside.exists())
-            .expect("numbers do not end");
-        fs::create_dir(&aside).map_err(failed("create directory", &aside))?;
-        for (segment, path) in &self.segments {
-            fs::rename(path, aside.join(segment_file_name(*segment))).map_err(failed("move aside", path))?;
-        }
-        sync_directory(&aside)?;
-        sync_directory(directory)?;
-        Ok(Some(aside))
+    /// The files of the segments.
+    pub fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        self.segments.iter().map(|(_, path)| path.clone())
     }
 }
 

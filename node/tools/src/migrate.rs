@@ -2,6 +2,7 @@
 //! Quorate started in its place. [`rehearsal`] has the checks. `quorate migrate --back` returns to etcd.
 
 mod rehearsal;
+mod way_back;
 
 use crate::{
     client::Connection,
@@ -11,10 +12,7 @@ use crate::{
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use quorate_config::Config;
-use quorate_node::{
-    import::etcd_data::{WayBack, WentBack},
-    storage::keep_files_private,
-};
+use quorate_node::storage::keep_files_private;
 use rehearsal::Findings;
 use std::{
     env,
@@ -27,6 +25,7 @@ use std::{
     path::{Path, PathBuf, absolute},
     process::ExitCode,
 };
+use way_back::{WayBack, WentBack};
 
 #[derive(Args, Debug)]
 pub struct Options {

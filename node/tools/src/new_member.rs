@@ -11,9 +11,10 @@ use quorate_core::{
 };
 use quorate_etcd::Destination;
 use quorate_node::{
-    import::{LogToContinue, RESTORING, Unfinished},
+    import::LogToContinue,
     storage::{
         data_dir::{self, DataDir},
+        unfinished::{RESTORING, Unfinished},
         wal::LOST_AND_FOUND,
     },
 };

@@ -7,7 +7,11 @@ pub mod report;
 
 use anyhow::{Result, anyhow};
 use quorate_config::memory::MemoryBudget;
-use quorate_core::wal::Identity;
+use quorate_core::{
+    machine::MachineSettings,
+    types::{Incarnation, MemberId},
+    wal::Identity,
+};
 use quorate_node::{
     import,
     startup::{
@@ -29,6 +33,16 @@ pub struct Source<'a> {
 
 /// Receives the name of the part that is being read, and the bytes of each read.
 pub type Progress<'a> = &'a dyn Fn(&'static str, usize);
+
+/// The settings of a machine that runs in no member.
+pub fn settings_without_member(memory: MemoryBudget) -> MachineSettings {
+    #[expect(clippy::disallowed_methods, reason = "no request has this incarnation")]
+    MachineSettings {
+        member: MemberId(1),
+        incarnation: Incarnation(1),
+        limits: recover::machine_limits(memory),
+    }
+}
 
 /// Does to the data directory of a stopped member what `--force-new-cluster` does at a start. Returns the
 /// ids of the new cluster and of its member; `None` if the member is alone already, and `bump_revision` asks for no bump.

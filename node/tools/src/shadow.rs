@@ -1,8 +1,12 @@
 //! `quorate shadow`: follows one member of a running etcd, and compares the two states at intervals.
 //! [`Shadow`] has the state; this module asks etcd, and decides when to do what.
 
+mod directory;
+mod follower;
 mod page;
+mod replica;
 mod report;
+mod tail;
 
 use crate::{
     client::{ANSWER_LIMIT, Channel, Client, member_status, newest_revision},
@@ -11,13 +15,14 @@ use crate::{
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
+use directory::Shadow;
 use quorate_config::{Config, flags::parse_duration};
 use quorate_core::{
     types::{LogId, LogIndex, Term},
     wal::Identity,
 };
 use quorate_node::{
-    import::etcd_data::{Flags, Gap, Places, Shadow},
+    import::etcd_data::{Flags, Places},
     storage::{keep_files_private, space::file_system},
     telemetry::process_metrics::ProcessMetrics,
 };
@@ -32,13 +37,13 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
+use tail::Gap;
 use tokio::time::{sleep, timeout};
 
 /// Between two requests for the status of etcd, and two checks of the disk.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two syncs of the state, and two measurements of disk and memory.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
-const STOP_INTERVAL: Duration = Duration::from_millis(50);
 const PRINT_INTERVAL: Duration = Duration::from_secs(60);
 /// The time until the first comparison. It doubles up to `--compare-every`.
 const FIRST_COMPARISON: Duration = Duration::from_secs(60);
@@ -59,8 +64,7 @@ pub struct Options {
     /// Data directory of the running member of etcd. It is only read
     #[arg(value_name = "DATA-DIR")]
     data_dir: PathBuf,
-    /// Directory for the state of the shadow (default: DATA-DIR.shadow). A switch finds it only there, or in
-    /// DATA-DIR/quorate-shadow
+    /// Directory for the state of the shadow (default: DATA-DIR.shadow)
     #[arg(long, value_name = "DIRECTORY")]
     shadow_dir: Option<PathBuf>,
     /// Longest time between two comparisons. Each downloads a snapshot of etcd
@@ -98,9 +102,8 @@ async fn follow(client: &Client, options: &Options) -> Outcome {
     places.require_whole()?;
     yield_to_etcd()?;
     keep_files_private();
-    let [beside, _] = Shadow::directories_for(&options.data_dir);
-    let directory = options.shadow_dir.clone().unwrap_or(beside);
-    let shadow = Shadow::open(&directory, places, Flags::of(&config))?;
+    let directory = options.shadow_dir.clone().unwrap_or_else(|| Shadow::beside(&options.data_dir));
+    let shadow = Shadow::open(&directory, places.clone(), Flags::of(&config))?;
     let report = Arc::new(Mutex::new(Report::default()));
     if let Some(address) = options.listen {
         page::serve(address, Arc::clone(&report))?;
@@ -111,6 +114,7 @@ async fn follow(client: &Client, options: &Options) -> Outcome {
     let mut session = Session {
         client,
         options,
+        places: &places,
         directory,
         shadow,
         report,
@@ -119,16 +123,15 @@ async fn follow(client: &Client, options: &Options) -> Outcome {
         trouble: None,
     };
     session.update(|_| {});
-    // The starting member has the ports of etcd and does not answer yet, so a request must not delay it.
-    let directory = session.directory.clone();
-    let asked_to_stop = async {
-        while !Shadow::is_asked_to_stop(&directory) {
-            sleep(STOP_INTERVAL).await;
+    // The starting member has the ports of etcd and may not answer yet, so no request is awaited.
+    let switched = async {
+        while !places.is_taken_over() {
+            sleep(STATUS_INTERVAL).await;
         }
     };
     tokio::select! {
         followed = Box::pin(session.follow_through_gaps()) => followed?,
-        () = asked_to_stop => {}
+        () = switched => {}
     }
     session.shadow.save()?;
     session.finish().await
@@ -145,6 +148,7 @@ fn yield_to_etcd() -> Result<()> {
 struct Session<'a> {
     client: &'a Client,
     options: &'a Options,
+    places: &'a Places,
     directory: PathBuf,
     shadow: Shadow,
     report: Arc<Mutex<Report>>,
@@ -170,6 +174,8 @@ impl<'a> Session<'a> {
         while self.difference().is_none() {
             let before = comparisons(&self.shadow);
             let gap = match self.follow().await {
+                // The files of etcd have gone aside.
+                Err(_) if self.places.is_taken_over() => break,
                 Err(error) if error.is::<Gap>() => error,
                 ended => return ended,
             };
@@ -206,9 +212,12 @@ impl<'a> Session<'a> {
         let [mut ask, mut save] = [Instant::now(); 2];
         let mut compare = ask + interval;
         let mut print = ask + PRINT_INTERVAL;
-        while !Shadow::is_asked_to_stop(&self.directory) {
+        loop {
             self.shadow.advance(self.known)?;
             if has_come(&mut ask, STATUS_INTERVAL) {
+                if self.places.is_taken_over() {
+                    break;
+                }
                 self.require_space(0)?;
                 self.find_member(&identity).await?;
                 self.update(|_| {});
@@ -353,8 +362,11 @@ impl<'a> Session<'a> {
         then(&mut report)
     }
 
-    async fn finish(self) -> Outcome {
-        if Shadow::is_asked_to_stop(&self.directory) {
+    async fn finish(mut self) -> Outcome {
+        if self.places.is_taken_over() {
+            if self.difference().is_none() {
+                self.shadow.discard()?;
+            }
             print_line("the shadow ends, because Quorate starts in the place of etcd")?;
         } else {
             self.measure().await;
@@ -366,7 +378,7 @@ impl<'a> Session<'a> {
             self.directory.display()
         ))?;
         // Monitoring must see the difference.
-        while self.options.listen.is_some() && !self.is_due() && !Shadow::is_asked_to_stop(&self.directory) {
+        while self.options.listen.is_some() && !self.is_due() && !self.places.is_taken_over() {
             sleep(STATUS_INTERVAL).await;
         }
         Ok(ExitCode::FAILURE)

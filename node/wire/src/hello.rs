@@ -7,10 +7,7 @@
 //! ignores unknown fields at the end. A frame with a newer protocol version is rejected with a reply of
 //! version 1, which every release can read.
 
-pub use quorate_core::cluster::{
-    admission::{Channel, PeerIdentity},
-    joining::ClusterReply,
-};
+pub use quorate_core::cluster::admission::{Channel, PeerIdentity};
 use quorate_core::{
     cluster::admission::{AdmissionError, Dismissal, REMOVED, Roster},
     cluster::auto_join::Application,
@@ -21,8 +18,6 @@ use serde::{Deserialize, Serialize};
 
 /// The first bytes of each connection between members, after its HTTP upgrade.
 pub const MAGIC: &[u8; 8] = b"QUORATE\n";
-/// The whole request for the members of the cluster. The response is a [`ClusterReply`].
-pub const MEMBERS_REQUEST: &[u8; 8] = b"QUORATE?";
 /// The first bytes before a [`Question`]. The response is one frame with the bytes of the answer.
 pub const QUESTION: &[u8; 8] = b"QUORATE=";
 /// The first bytes before a [`JoinRequest`]. The response is a [`quorate_core::cluster::auto_join::JoinReply`].
@@ -118,11 +113,12 @@ pub struct Question {
     pub body: Vec<u8>,
 }
 
-/// A request between an applicant and a sponsor, see [`quorate_core::cluster::auto_join`].
+/// A request between a starting process and a member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum JoinRequest {
-    /// The sender wants to become a member.
-    Apply(Application),
+    /// The sender wants to join, and needs the list of members. With an application, it adds itself first, see
+    /// [`quorate_core::cluster::auto_join`]. Without one, an operator has added it.
+    Join(Option<Application>),
     /// A sponsor with these URLs asks which applicant runs at the address.
     Identify(Vec<String>),
     /// A starting process asks for a [`quorate_core::cluster::start::Presence`].
@@ -196,6 +192,7 @@ mod tests {
     use super::*;
     use quorate_core::{
         cluster::admission::{ClusterMember, ClusterMembers},
+        cluster::auto_join::JoinReply,
         types::{Incarnation, LineageId, LogId, LogIndex, Term},
     };
 
@@ -246,8 +243,8 @@ mod tests {
         };
         let members =
             ClusterMembers { cluster: ClusterId(7), members: vec![member], lineage: Some(LineageId(0x7f)) };
-        insta::assert_snapshot!(hex(&encoded(&ClusterReply::Members(members))), @"15000000a97a14aa0100070105010a687474703a2f2f613a310100017f");
-        insta::assert_snapshot!(hex(&encoded(&ClusterReply::Unknown("no".into()))), @"05000000e6f9dba40101026e6f");
+        insta::assert_snapshot!(hex(&encoded(&JoinReply::Accepted(members))), @"15000000d39593c40102070105010a687474703a2f2f613a310100017f");
+        insta::assert_snapshot!(hex(&encoded(&JoinReply::Wait("no".into()))), @"05000000ad62bc020104026e6f");
     }
 
     /// A hello with a field that a newer release might append.

@@ -13,8 +13,9 @@ use crate::member::timer::Job;
 use crate::recording::words;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::admission::Roster;
+use quorate_core::cluster::auto_join::JoinReply;
 use quorate_core::cluster::joining::{
-    ASK_AGAIN_AFTER, CONFIRM_TIMEOUT, ClusterReply, JOIN_TIMEOUT, JoinError, Joining, Place,
+    ASK_AGAIN_AFTER, CONFIRM_TIMEOUT, JOIN_TIMEOUT, JoinError, Joining, Place,
 };
 use quorate_core::member::Body;
 use quorate_core::wal::Identity;
@@ -94,8 +95,8 @@ impl Members {
         (0..self.len()).find(|member| self[*member].id.to_string() == name).expect("on the members' list")
     }
 
-    fn describe(&self, member: usize, roster: &Roster) -> ClusterReply {
-        ClusterReply::Members(roster.describe(self.process(member).connections.identity.cluster))
+    fn describe(&self, member: usize, roster: &Roster) -> JoinReply {
+        JoinReply::Accepted(roster.describe(self.process(member).connections.identity.cluster))
     }
 }
 
@@ -112,12 +113,12 @@ impl Hosts<'_> {
         let answers = is_listed && !is_cut && other.process.is_some() && other.paused == 0;
         self.world.plan(member, ASK_AGAIN_AFTER.as_nanos() as Nanos, Job::RequestPlace { of });
         if !answers {
-            return self.on_place_answer(member, of, Err("it does not answer".into()));
+            return self.on_place_answer(member, of, JoinReply::Wait("it does not answer".into()));
         }
         let roster = self.logged_roster(of);
         let has_leader = self.world.members.process(of).log.status().leader.is_some();
         if roster.needs_no_quorum(has_leader) {
-            return self.on_place_answer(member, of, Ok(self.world.members.describe(of, &roster)));
+            return self.on_place_answer(member, of, self.world.members.describe(of, &roster));
         }
         let deadline = Some(self.world.members[of].clock.now(self.world.now).monotonic + CONFIRM_TIMEOUT);
         let op = JOINING_CLIENT * 1_000_000 + (member * 1_000 + of) as u64;
@@ -131,12 +132,12 @@ impl Hosts<'_> {
         let answer = match answer {
             Ok(_) => self.world.members.describe(of, &roster(self.world, of)),
             Err(_) if logged.has_newcomers() => self.world.members.describe(of, &logged),
-            Err(error) => ClusterReply::Unknown(words::variant(error)),
+            Err(error) => JoinReply::Wait(words::variant(error)),
         };
-        self.on_place_answer(member, of, Ok(answer));
+        self.on_place_answer(member, of, answer);
     }
 
-    fn on_place_answer(&mut self, member: usize, of: usize, answer: Result<ClusterReply, String>) {
+    fn on_place_answer(&mut self, member: usize, of: usize, answer: JoinReply) {
         let name = self.world.members[of].id.to_string();
         let Some(joining) = self.world.members[member].joining.as_mut() else { return };
         match joining.on_answer(&name, answer) {

@@ -119,7 +119,7 @@ enum Other {
     Fairness(fairness::Options),
     /// Measure the reads of the web console with a million keys, alone and beside puts.
     Console,
-    /// Measure the pause of a switch from etcd with 1 GB, with and without a shadow, and of the way back.
+    /// Measure the pause of a switch from etcd with 1 GB, and of the way back.
     Switch,
     /// Run the same Python program against ZooKeeper and Quorate. Needs Java, Python and Debian's packages.
     Zookeeper,

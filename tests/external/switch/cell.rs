@@ -1,5 +1,5 @@
 //! One switch in place: a cluster of etcd grows by learners, is stopped, continues as Quorate, and goes back. Two
-//! members have a shadow, and the first imports its database.
+//! members have a shadow.
 
 use harness::{
     authority::Authority,
@@ -69,9 +69,8 @@ pub async fn switch(release: &str, security: Security, stop: Stop) -> Result<()>
         member.check_data()?;
     }
     cluster.start_all().await?;
-    for (shadow, member) in shadows.iter_mut().zip(&cluster.members[1..]) {
+    for shadow in &mut shadows {
         assert_contains(&shadow.wait_success().await?, &["Quorate starts in the place of etcd", "gaps: 0"]);
-        assert_contains(&member.log_text()?, &[shadow::TOOK_OVER]);
     }
     let clients = self::clients(&cluster, &authority, security)?;
     assert_all_have(&clients, &acknowledged, &members).await?;

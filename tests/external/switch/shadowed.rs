@@ -1,4 +1,4 @@
-//! A shadow beside etcd: its restarts, its gaps, and differences. `cell` switches with its state.
+//! A shadow beside etcd: its restarts, its gaps, and differences. `cell` ends it by a switch.
 
 use super::cell::go_back;
 use harness::{content, files, prelude::*, shadow, users};
@@ -60,37 +60,30 @@ async fn a_shadow_logs_in_again_and_follows_changes_of_users() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_difference_names_its_key_and_keeps_the_state_from_a_switch() -> Result<()> {
-    for is_compared in [true, false] {
-        let mut cluster = Cluster::start(Server::Etcd, 1, &[]).await?;
-        let member = &mut cluster.members[0];
-        let mut first = shadow::start(member, &[]).await?;
-        shadow::wait_equal(&first, member.client.set("early", "1").await?).await?;
-        first.kill()?;
-        let revision = member.client.set("secret", "first-value").await?;
-        member.stop().await?;
-        let path = member.data_dir.join("member/snap/db");
-        let mut database = fs::read(&path)?;
-        for at in 0..database.len() {
-            if database[at..].starts_with(b"first-value") {
-                database[at..at + 5].copy_from_slice(b"other");
-            }
+async fn a_difference_names_its_key_and_a_switch_takes_the_data_of_etcd() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Etcd, 1, &[]).await?;
+    let member = &mut cluster.members[0];
+    let mut first = shadow::start(member, &[]).await?;
+    shadow::wait_equal(&first, member.client.set("early", "1").await?).await?;
+    first.kill()?;
+    let revision = member.client.set("secret", "first-value").await?;
+    member.stop().await?;
+    let path = member.data_dir.join("member/snap/db");
+    let mut database = fs::read(&path)?;
+    for at in 0..database.len() {
+        if database[at..].starts_with(b"first-value") {
+            database[at..at + 5].copy_from_slice(b"other");
         }
-        fs::write(path, database)?;
-        if is_compared {
-            member.start().await?;
-            let expected = format!("at revision {revision}, the key \"secret\" has another value");
-            let output =
-                shadow::spawn(&programs::quorate()?, member, &[])?.wait_failure(&[&expected]).await?;
-            assert!(!output.contains("-value"), "{output}");
-            member.stop().await?;
-        }
-        member.binary = programs::quorate()?;
-        member.start().await?;
-        let reason = if is_compared { "has found a difference" } else { "differs from the database of etcd" };
-        assert_contains(&member.log_text()?, &[reason]);
-        assert_eq!(member.client.value("secret").await?, "other-value");
     }
+    fs::write(path, database)?;
+    member.start().await?;
+    let expected = format!("at revision {revision}, the key \"secret\" has another value");
+    let output = shadow::spawn(&programs::quorate()?, member, &[])?.wait_failure(&[&expected]).await?;
+    assert!(!output.contains("-value"), "{output}");
+    member.stop().await?;
+    member.binary = programs::quorate()?;
+    member.start().await?;
+    assert_eq!(member.client.value("secret").await?, "other-value");
     Ok(())
 }
 
@@ -124,9 +117,10 @@ async fn an_encrypted_member_leaves_readable_values_only_in_the_files_of_etcd_an
     let mut cluster = Cluster::start(Server::Etcd, 1, &[]).await?;
     let keys = cluster.path("master-keys");
     fs::write(&keys, harness::history::sealed_log::MASTER_KEY_LINE)?;
+    let cluster_folder = cluster.folder().to_owned();
     let member = &mut cluster.members[0];
     let revision = member.client.set("k", str::from_utf8(VALUE)?).await?;
-    let shadow = shadow::start(member, &[]).await?;
+    let mut shadow = shadow::start(member, &[]).await?;
     shadow::wait_equal(&shadow, revision).await?;
     member.stop().await?;
     member.binary = programs::quorate()?;
@@ -135,12 +129,14 @@ async fn an_encrypted_member_leaves_readable_values_only_in_the_files_of_etcd_an
     let [beside, own, of_etcd] = [
         member.data_dir.with_extension("shadow"),
         member.data_dir.join("member"),
-        member.data_dir.join("member.etcd"),
+        cluster_folder.join("of-etcd"),
     ];
     assert!(is_in(&beside)?, "the search does not work");
     member.arguments.push("--keep-plain-etcd-files".into());
     member.start().await?;
     assert_eq!(member.client.value("k").await?.as_bytes(), VALUE);
+    shadow.wait_success().await?;
+    fs::rename(own.join("aside/1-etcd"), &of_etcd)?;
     assert_eq!([is_in(&beside)?, is_in(&own)?, is_in(&of_etcd)?], [false, false, true]);
     member.stop().await?;
     let key_file = format!("--encryption-key-file={}", std::path::Path::new(&keys).display());
@@ -149,7 +145,7 @@ async fn an_encrypted_member_leaves_readable_values_only_in_the_files_of_etcd_an
         &["--unencrypted"],
     );
     assert!(!is_in(&own)?);
-    go_back(member, &[&key_file, "--unencrypted"])?;
+    go_back(member, &[&key_file, "--unencrypted", "--etcd-version=3.7"])?;
     assert!(is_in(&own)?);
     Ok(())
 }

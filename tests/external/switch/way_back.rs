@@ -81,9 +81,9 @@ async fn the_way_back_harms_neither_files_of_root_nor_a_running_etcd() -> Result
     symlink(&foreign, member.data_dir.join("member/snap/quorate-leaving.new"))?;
     go_back(member, &["--etcd-version=3.7"])?;
     assert_eq!((fs::read_to_string(&foreign)?.as_str(), foreign.metadata()?.uid()), ("of root", 0));
-    assert_eq!(member.data_dir.join("member/quorate-aside-1").metadata()?.uid(), OWNER);
+    assert_eq!(member.data_dir.join("member/aside/1-quorate").metadata()?.uid(), OWNER);
 
-    // An interrupted command leaves this file.
+    // An interrupted command of 0.1.0-rc.1 leaves this file.
     fs::write(member.data_dir.join("member/quorate-leaving"), "")?;
     member.binary = Server::Etcd.binary()?;
     member.start().await?;

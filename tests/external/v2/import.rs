@@ -9,7 +9,7 @@ use harness::{prelude::*, shadow};
 /// The login `root:r`.
 const ROOT: (&str, &str) = ("Authorization", "Basic cm9vdDpy");
 
-/// The three members rebuild the tree from snapshots at different entries. One takes it from its shadow.
+/// The three members rebuild the tree from snapshots at different entries. A shadow follows one of them.
 #[tokio::test]
 async fn keys_and_users_of_the_v2_api_are_imported() -> Result<()> {
     let mut cluster = Cluster::prepare(Server::EtcdV2, 3, &["--enable-v2=true"])?;
@@ -62,6 +62,5 @@ async fn keys_and_users_of_the_v2_api_are_imported() -> Result<()> {
     for member in &cluster.members {
         assert_eq!(read(&member.client)?, expected, "{}", member.name);
     }
-    assert_contains(&cluster.members[2].log_text()?, &[shadow::TOOK_OVER]);
     Ok(())
 }

@@ -93,7 +93,7 @@ async fn an_old_copy_replaces_itself_with_an_audit_record() -> Result<()> {
     mount(member, &copy);
     member.start().await?;
     assert_ne!(member.id().await?, old);
-    assert!(std::path::Path::new(&copy).join("member/aside-1").exists());
+    assert!(std::path::Path::new(&copy).join("member/aside/1-replaced").exists());
     eventually("the audit logs have both steps", async || {
         let lines = audits.iter().map(fs::read_to_string).collect::<Result<String, _>>()?;
         Ok(lines.contains(&format!("replaced member {old:x}")) && lines.contains("auto-join/MemberPromote"))
@@ -134,7 +134,16 @@ async fn a_majority_on_old_disks_stops_writing_when_the_newest_disk_returns() ->
     eventually("writes fail", async || {
         Ok(cluster.set("k", "old").await.is_err_and(|error| error.to_string().contains("corrupt")))
     })
-    .await
+    .await?;
+    let read = cluster.get("k").await.expect_err("the cluster lacks acknowledged writes");
+    assert_contains(&read.to_string(), &["corrupt cluster"]);
+    let stale = cluster.range(RangeRequest { serializable: true, ..message::range("k", "") }).await?;
+    assert_eq!(stale.kvs[0].value, "old");
+    let id = newest.header.context("no header")?.member_id;
+    let removal =
+        cluster.members().member_remove(MemberRemoveRequest { id }).await.expect_err("the last copy");
+    assert_contains(removal.message(), &["only copy"]);
+    harness::backup::save(&cluster, &[]).map(drop)
 }
 
 #[tokio::test]

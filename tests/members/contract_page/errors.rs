@@ -132,6 +132,7 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
         BadJson("(the error of the JSON parser)".into()): json_errors_have_code_message_and_http_status,
         NotFinalized("…".into()): members_upgrade_and_roll_back_without_a_failed_request,
         MemberStaysOpen("…".into()): authentication_is_not_enabled_while_a_member_is_silent,
+        MayHaveNewerData: a_majority_on_old_disks_stops_writing_when_the_newest_disk_returns,
         NotServed("…"): unavailable_features_return_an_error,
     };
     [&of_requests[..], &of_outcomes, &of_users, &of_the_api].concat()

@@ -163,7 +163,7 @@ async fn a_single_damaged_member_restores_itself() -> Result<()> {
     cluster.members[0].arguments.push("--auto-join".into());
     cluster.start_all().await?;
     assert_eq!(cluster.reconnected().value("k").await?, "first");
-    assert!(cluster.members[0].data_dir.join("member/aside-1").exists());
+    assert!(cluster.members[0].data_dir.join("member/aside/1-replaced").exists());
     Ok(())
 }
 

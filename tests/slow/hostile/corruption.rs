@@ -110,7 +110,7 @@ async fn a_flipped_bit_in_a_cached_value_of_one_member_is_detected_and_repaired(
     let fixture = Fixture::start(MEMBERS.len(), &[COMPARE]).await?;
     corrupt_value(&fixture).await?;
     check_repaired(&fixture, DIFFERS).await?;
-    let aside = fixture.members[CORRUPT].data_dir.join("member/diverged-first");
+    let aside = fixture.members[CORRUPT].data_dir.join("member/aside/1-diverged");
     eventually("the diverged state is kept", async || Ok(fixture.set("k", "v").await? > 0 && aside.exists()))
         .await
 }

@@ -19,7 +19,7 @@ use quorate_core::{
 };
 use quorate_node::{
     startup::recover::{Flags, recover},
-    storage::{data_dir::DataDir, state::FjallReader},
+    storage::{aside::Reason, data_dir::DataDir, state::FjallReader},
 };
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
@@ -129,8 +129,8 @@ fn start(root: &Path, master_keys: Option<&Path>, workload: &Workload, required:
     let flags = Flags { founding, discover: None, join: None };
     let mut member = recover(&directory, &flags, MemoryBudget::of_process(Some(BUDGET_LEAST_BYTES)))?;
     // A young log could rebuild a lost store, and so hide the loss.
-    let aside = directory.states().path(member.log.state).with_added_extension("damaged-1");
-    ensure!(required.revision == 0 || !aside.exists(), "the state store was given up as damaged");
+    let aside = Reason::Damaged.folders(&root.join("member"));
+    ensure!(required.revision == 0 || aside.is_empty(), "the state store was given up as damaged");
     verify(&member.store.reader(), &mut |_| {}).map_err(anyhow::Error::msg)?;
     let mut effects = Vec::new();
     member.machine.bootstrap(member.bootstrap);

@@ -187,7 +187,7 @@ async fn read_node<B: Backend, T: Send + 'static>(
     let call = step.call;
     let consistency = if read.quorum { Consistency::Linearizable } else { Consistency::Serializable };
     let failed = |error: ApiError| from_api_error(service.server.counted(error, call.connection.as_ref()));
-    let view = service.recorded_view(consistency, step).await.map_err(failed)?;
+    let view = service.view_of_keys(consistency, step).await.map_err(failed)?;
     // The revision of the v3 keys says nothing about the tree.
     step.revision = None;
     auth::permitted(service, &view, call, path, access).await?;

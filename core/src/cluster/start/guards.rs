@@ -46,7 +46,7 @@ pub enum Refusal {
     /// The disk is probably broken.
     #[error(
         "{0}. This member has replaced itself {REPLACEMENTS_MAX} times within {REPLACEMENTS_PERIOD:?}, which is \
-         the limit of --auto-join: replace the disk, or delete member/aside-* in the data directory"
+         the limit of --auto-join: replace the disk, or delete member/aside/*-replaced in the data directory"
     )]
     ReplacedTooOften(String),
     /// The cluster has given this process other ids than those in its log.

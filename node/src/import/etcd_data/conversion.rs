@@ -16,7 +16,7 @@ use super::{
     entry::{Logged, V2Request, logged_request},
     members::{Member, MemberReport, Members},
     permissions::Doubts,
-    places::{Places, list},
+    places::Places,
     v2_store::{V2Store, member_id},
 };
 use crate::{
@@ -170,21 +170,20 @@ fn count_earlier(past: &[EtcdEntry], emptied: LogIndex, has_v2_store: bool) -> u
 
 /// The newest intact file `*.snap` that the database has reached; the state before the first entry if there
 /// is none.
-pub(super) fn newest_snapshot(
-    directory: &Path,
-    applied: LogIndex,
-    notes: &mut Vec<String>,
-) -> Result<EtcdSnapshot> {
+///
+/// # Errors
+/// The files cannot be read, or etcd has not applied a snapshot that it has received.
+pub fn newest_snapshot(directory: &Path, applied: LogIndex, notes: &mut Vec<String>) -> Result<EtcdSnapshot> {
     // etcd names such a file after the last entry that it holds.
     let is_ahead = |name: &str| name.strip_suffix(".snap.db").is_some_and(|index| index_in(index) > applied);
-    if let Some(received) = list(directory, is_ahead)?.first() {
+    if let Some(received) = data_dir::files(directory, is_ahead)?.first() {
         bail!(
             "{} is a snapshot that etcd has received and not yet applied; {STOP_CLEANLY}",
             received.display()
         );
     }
     let is_reached = |name: &str| name.strip_suffix(".snap").is_some_and(|name| index_in(name) <= applied);
-    for path in list(directory, is_reached)?.iter().rev() {
+    for path in data_dir::files(directory, is_reached)?.iter().rev() {
         match EtcdSnapshot::decode(&read(path)?) {
             Some(snapshot) if snapshot.last.index <= applied => return Ok(snapshot),
             _ => notes.push(format!("{} is damaged, and is ignored", path.display())),
@@ -199,7 +198,8 @@ fn index_in(name: &str) -> LogIndex {
 }
 
 /// The index in the name of a log file. All later entries are in this file or in later ones.
-pub(super) fn first_index(path: &Path) -> LogIndex {
+#[must_use]
+pub fn first_index(path: &Path) -> LogIndex {
     index_in(path.file_stem().and_then(|name| name.to_str()).unwrap_or_default())
 }
 
@@ -221,7 +221,7 @@ fn read_log(directory: &Path, after: LogIndex, applied: LogIndex) -> Result<Etcd
 
 /// The part of etcd's state on which the conversion of the next entry depends.
 #[derive(Debug)]
-pub(super) struct Replay {
+pub struct Replay {
     flags: Flags,
     members: Members,
     /// `None` for etcd 3.6 and later.
@@ -276,6 +276,9 @@ impl Replay {
     }
 
     /// The state in a file `*.snap` of etcd 3.4 or 3.5.
+    ///
+    /// # Errors
+    /// Its v2 store is malformed.
     pub fn of_store(snapshot: &EtcdSnapshot, flags: Flags) -> Result<Self> {
         let store = V2Store::parse(&snapshot.v2_store)?;
         let mut members = store.members()?;
@@ -305,6 +308,9 @@ impl Replay {
     }
 
     /// Replaces the v2 tree of `state`, if etcd has a v2 store. Returns the number of its nodes.
+    ///
+    /// # Errors
+    /// A node is malformed.
     pub fn write_v2_tree(&self, state: &mut EtcdState) -> Result<usize> {
         let Some(store) = &self.v2 else { return Ok(0) };
         let nodes = store.nodes()?;
@@ -313,6 +319,9 @@ impl Replay {
     }
 
     /// Converts the next entry, and keeps no doubts about it: a comparison shows its effect in etcd.
+    ///
+    /// # Errors
+    /// The entry is malformed.
     pub fn convert_certain(&mut self, entry: &EtcdEntry) -> Result<Entry> {
         let converted = self.try_convert(entry);
         self.doubts = Doubts::default();

@@ -199,9 +199,13 @@ struct Attributes {
 /// The requests that the way back to etcd writes into its log.
 #[derive(Debug)]
 pub enum Effect {
+    /// The changes of keys in one revision.
     Txn(pb::TxnRequest),
+    /// A compaction up to this revision.
     Compact(Revision),
+    /// A new lease.
     Grant(LeaseGrant),
+    /// The end of a lease, with its keys.
     Revoke(LeaseId),
 }
 

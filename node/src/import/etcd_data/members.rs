@@ -50,18 +50,24 @@ pub struct MemberReport {
     pub is_learner: bool,
 }
 
+/// The members of a cluster, as etcd keeps them.
 #[derive(Clone, Debug, Default)]
 pub struct Members {
-    pub current: BTreeMap<MemberId, Member>,
-    pub removed: BTreeSet<MemberId>,
+    pub(super) current: BTreeMap<MemberId, Member>,
+    pub(super) removed: BTreeSet<MemberId>,
 }
 
 impl Members {
+    /// Those in a database of etcd.
+    ///
+    /// # Errors
+    /// A member is malformed.
     pub fn of_database(state: &EtcdState) -> Result<Self> {
         let current = state.members.iter().map(|(id, json)| Ok((*id, Member::parse(json)?)));
         Ok(Self { current: current.collect::<Result<_>>()?, removed: state.removed.clone() })
     }
 
+    /// Those in a state of Quorate.
     pub fn of_view(view: &View<impl StateReader>) -> Self {
         let member = |command::Member { id, name, peer_urls, client_urls, is_learner }| {
             (id, Member { peer_urls: Some(peer_urls), is_learner, is_promote: false, name, client_urls })
@@ -71,7 +77,7 @@ impl Members {
 
     /// Applies a logged change, unless etcd rejects it at this point. Returns the number of changes that it
     /// makes in etcd's v2 store: 0 if it is rejected.
-    pub fn change(&mut self, change: &MemberChange, learners_max: usize) -> Result<u64> {
+    pub(super) fn change(&mut self, change: &MemberChange, learners_max: usize) -> Result<u64> {
         let id = change.member;
         if change.kind == MemberChangeKind::Remove {
             return Ok(if self.current.remove(&id).is_some() && self.removed.insert(id) { 2 } else { 0 });
@@ -101,7 +107,7 @@ impl Members {
     }
 
     /// Returns whether the member exists.
-    pub fn publish(&mut self, attributes: &MemberAttributes) -> bool {
+    pub(super) fn publish(&mut self, attributes: &MemberAttributes) -> bool {
         let Some(known) = self.current.get_mut(&attributes.member) else { return false };
         known.name = attributes.name.clone();
         known.client_urls = attributes.client_urls.clone();
@@ -113,7 +119,7 @@ impl Members {
     ///
     /// # Errors
     /// The first difference, and the next step.
-    pub fn compare_with_raft(&self, snapshot: &EtcdSnapshot, changes: &[MemberChange]) -> Result<()> {
+    pub(super) fn compare_with_raft(&self, snapshot: &EtcdSnapshot, changes: &[MemberChange]) -> Result<()> {
         let mut voters = snapshot.voters.clone();
         let mut certain = &snapshot.voters | &snapshot.learners;
         let mut possible = certain.clone();
@@ -155,7 +161,7 @@ impl Members {
         })
     }
 
-    pub fn configuration(&self) -> Configuration {
+    pub(super) fn configuration(&self) -> Configuration {
         let ids = |learners: bool| {
             self.current
                 .iter()
@@ -173,12 +179,12 @@ impl Members {
         }
     }
 
-    pub fn attributes(&self) -> BTreeMap<MemberId, MemberAttributes> {
+    pub(super) fn attributes(&self) -> BTreeMap<MemberId, MemberAttributes> {
         let named = self.current.iter().filter(|(_, member)| !member.name.is_empty());
         named.map(|(id, member)| (*id, member.attributes(*id))).collect()
     }
 
-    pub fn report(self) -> Vec<MemberReport> {
+    pub(super) fn report(self) -> Vec<MemberReport> {
         let report = |(id, member): (MemberId, Member)| MemberReport {
             id: id.to_string(),
             name: member.name,

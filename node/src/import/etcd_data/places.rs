@@ -2,35 +2,38 @@
 //! each directory may be a link or a mount point, and must stay where it is.
 //!
 //! ```text
-//!  DATA/member/quorate-importing, WAL/quorate-importing      Quorate's files in the making
-//!  1. DATA/member/snap/db   -> DATA/member.etcd/snap         from here on, a start only finishes the moves
-//!  2. etcd's other files    -> DATA/member.etcd/{snap,wal}   from a link, a mount or --wal-dir: ./aside-etcd
-//!  3. Quorate's files       -> DATA/member, WAL
+//!  1. etcd's database and *.snap -> aside     from here on, a start only finishes the plan
+//!  2. Quorate's log              -> WAL       without any log, etcd would start a new, empty cluster
+//!  3. etcd's log                 -> aside
+//!  4. Quorate's state and key    -> DATA/member
 //! ```
 
 use crate::{
-    import::{Unfinished, exists, rename},
-    storage::{data_dir, durable, error::StorageError, wal},
+    import::exists,
+    storage::{
+        aside::Reason,
+        data_dir::{self, files},
+        earlier_moves,
+        error::StorageError,
+        moves::{self, Plan},
+        unfinished::Unfinished,
+    },
 };
 use anyhow::{Context as _, Result, anyhow, bail};
 use nix::fcntl::{Flock, FlockArg};
 use std::{
-    fs, io,
-    os::unix::fs::{MetadataExt as _, chown},
+    fs,
     path::{Path, PathBuf},
 };
-
-const IMPORTING: &str = "quorate-importing";
-/// The directory that takes the place of `member` for etcd's files.
-const ASIDE: &str = "member.etcd";
 
 /// The directories in which an etcd member keeps its files.
 #[derive(Clone, Debug)]
 pub struct Places {
     root: PathBuf,
-    pub(super) member: PathBuf,
+    /// The directory `member`.
+    pub member: PathBuf,
     /// The directory of the database and of the files `*.snap`.
-    pub(super) snap: PathBuf,
+    pub snap: PathBuf,
     /// The directory of the write-ahead log.
     pub log: PathBuf,
 }
@@ -42,7 +45,7 @@ pub enum Found {
     Nothing,
     /// A database and a log, ready for the import.
     Whole,
-    /// An earlier start was interrupted between two moves.
+    /// An earlier process was interrupted between two moves.
     Interrupted,
     /// The reason, and the next step.
     Unusable(String),
@@ -77,7 +80,7 @@ impl Places {
     }
 
     pub(super) fn unfinished(&self) -> Unfinished {
-        Unfinished::within(&self.member, Some(&self.log), IMPORTING)
+        Unfinished::of_start(&self.root, &self.log)
     }
 
     /// Looks for the files of etcd and of earlier imports, and changes nothing.
@@ -85,24 +88,25 @@ impl Places {
     /// # Errors
     /// The disk fails.
     pub fn find(&self) -> Result<Found> {
-        let moved = self.moved_database();
         let has_database = exists(&self.database())?;
         let has_log = data_dir::has_log_of_etcd(&self.log);
-        if let Some(moved) = &moved
-            && self.unfinished().has_state()?
-        {
-            return Ok(if has_database && has_log {
-                Found::Unusable(self.overtaken(moved))
-            } else {
-                Found::Interrupted
-            });
+        let interrupted = match Plan::pending(&self.root, &self.log)? {
+            Some(plan) => Some(plan.first_target().filter(|_| plan.reason() == Reason::Etcd)),
+            None => earlier_moves::interrupted_import(&self.root, &self.log).map(|(_, moved)| Some(moved)),
+        };
+        match interrupted {
+            Some(Some(moved)) if has_database && has_log => {
+                return Ok(Found::Unusable(self.overtaken(&moved)));
+            }
+            Some(_) => return Ok(Found::Interrupted),
+            None => {}
         }
         let has_own_data = data_dir::has_own_data(&self.root, &self.log);
-        Ok(match (has_database, has_log, moved) {
-            (false, false, _) => Found::Nothing,
+        Ok(match (has_database, has_log) {
+            (false, false) => Found::Nothing,
             // etcd creates its database before it fails to read the log of Quorate.
-            (true, false, _) if has_own_data => Found::Nothing,
-            (_, true, _) if has_own_data => Found::Unusable(format!(
+            (true, false) if has_own_data => Found::Nothing,
+            (_, true) if has_own_data => Found::Unusable(format!(
                 "{} has the log of an earlier member of Quorate, or its state, beside the data of etcd; \
                  nothing was changed. To continue with the data of Quorate, move the files named like \
                  0000000000000000-0000000000000000.wal out of {}. To import the data of etcd, move away the \
@@ -110,13 +114,7 @@ impl Places {
                 self.root.display(),
                 self.log.display()
             )),
-            (true, true, None) => Found::Whole,
-            (true, true, Some(moved)) => Found::Unusable(format!(
-                "{} has data of etcd, but an earlier import has left {}: move one of them out of the data \
-                 directory",
-                self.member.display(),
-                moved.display()
-            )),
+            (true, true) => Found::Whole,
             _ => Found::Unusable(StorageError::Etcd(self.root.clone()).to_string()),
         })
     }
@@ -143,88 +141,39 @@ impl Places {
         )
     }
 
-    /// Moves etcd's files aside, and gives those of Quorate their names. Repeating this does no harm.
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub(super) fn switch(&self) -> Result<()> {
+    /// Moves etcd's files aside, and gives those of Quorate their names.
+    pub(super) fn switch(&self, new: &Unfinished) -> Result<()> {
         let is_snapshot = |name: &str| name.ends_with(".snap") || name.ends_with(".snap.db");
-        let states = [vec![self.database()], list(&self.snap, is_snapshot)?].concat();
-        let states_aside = self.move_aside(&self.snap, "snap", &states)?;
-        // Without any log, etcd would start a new, empty cluster.
-        let unfinished = self.unfinished();
-        unfinished.move_log()?;
         let is_spare = |name: &str| matches!(name, "0.tmp" | "1.tmp") || name.ends_with(".wal.broken");
-        let logs = [data_dir::logs_of_etcd(&self.log), list(&self.log, is_spare)?].concat();
-        let log_aside = self.move_aside(&self.log, "wal", &logs)?;
-        for file in list(&self.member.join(IMPORTING).join("member"), |name| name != "snap")? {
-            rename(&file, &self.member.join(file.file_name().unwrap_or_default()))?;
-        }
-        unfinished.remove()?;
-        tracing::warn!(
-            target: "quorate", etcd_database = %states_aside.display(), etcd_log = %log_aside.display(),
-            "imported the data of etcd. Its files were moved aside; delete them when you no longer want to \
-             return to etcd"
-        );
+        let mut plan = Plan::new(&self.root, &self.log, Reason::Etcd);
+        plan.put_aside([self.database()].into_iter().chain(files(&self.snap, is_snapshot)?));
+        new.install_log(&mut plan)?;
+        plan.put_aside(data_dir::logs_of_etcd(&self.log).into_iter().chain(files(&self.log, is_spare)?));
+        new.install_state(&mut plan)?;
+        plan.run()?;
+        new.remove()?;
+        tracing::warn!(target: "quorate", "imported the data of etcd, and moved its files aside");
         Ok(())
     }
 
-    /// The places to which an earlier import may have moved the files of etcd.
-    pub(super) fn asides(&self) -> [PathBuf; 3] {
-        [self.root.join(ASIDE), self.snap.join(wal::ETCD_ASIDE), self.log.join(wal::ETCD_ASIDE)]
+    /// For [`Found::Interrupted`].
+    pub(super) fn finish_moves(&self) -> Result<()> {
+        moves::finish(&self.root, &self.log)?;
+        earlier_moves::interrupted_import(&self.root, &self.log).map_or(Ok(()), |(new, _)| self.switch(&new))
     }
 
-    /// The database that an earlier import has moved aside.
-    pub(super) fn moved_database(&self) -> Option<PathBuf> {
-        let [whole, snap, _] = self.asides();
-        [whole.join("snap/db"), snap.join("db")].into_iter().find(|path| path.exists())
+    /// The databases that imports have moved aside, the newest first.
+    #[must_use]
+    pub fn imported_databases(&self) -> Vec<PathBuf> {
+        let folders = [&self.member, &self.snap].into_iter().flat_map(|home| Reason::Etcd.folders(home));
+        let databases = folders.rev().map(|folder| folder.join("snap/db"));
+        databases.chain(earlier_moves::imported_database(&self.root)).collect()
     }
 
-    /// Moves files out of a directory whose usual place is `member/NAME`. Returns their new place.
-    fn move_aside(&self, directory: &Path, name: &str, files: &[PathBuf]) -> Result<PathBuf> {
-        let usual = fs::canonicalize(&self.root).map(|root| root.join("member").join(name)).ok();
-        // Linux compares the mounts before it looks for the file.
-        let probe =
-            fs::rename(directory.join("quorate-no-such-file"), self.root.join("quorate-no-such-file"));
-        let is_mounted = probe.is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices);
-        let aside = if fs::canonicalize(directory).ok() == usual && !is_mounted {
-            create_like(&self.root.join(ASIDE), &self.member)?;
-            self.root.join(ASIDE).join(name)
-        } else {
-            directory.join(wal::ETCD_ASIDE)
-        };
-        create_like(&aside, directory)?;
-        for file in files {
-            let moved = aside.join(file.file_name().unwrap_or_default());
-            // An etcd that was started after an interruption may have created an empty database.
-            if *file != self.database() || !exists(&moved)? {
-                rename(file, &moved)?;
-            }
-        }
-        durable::sync_directory(directory).with_context(|| format!("cannot sync {}", directory.display()))?;
-        Ok(aside)
+    /// Whether a member of Quorate has taken these directories over, or is doing so.
+    #[must_use]
+    pub fn is_taken_over(&self) -> bool {
+        // In this order, because the plan is deleted after the files have their names.
+        matches!(self.find(), Ok(Found::Interrupted)) || data_dir::has_own_data(&self.root, &self.log)
     }
-}
-
-/// The entries of a directory that have a wanted name, in order.
-pub fn list(directory: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-    let entries = entries.with_context(|| format!("cannot read {}", directory.display()))?;
-    let wanted = entries.iter().filter(|entry| entry.file_name().to_str().is_some_and(&is_wanted));
-    let mut paths: Vec<_> = wanted.map(fs::DirEntry::path).collect();
-    paths.sort_unstable();
-    Ok(paths)
-}
-
-/// Creates a directory with the owner and the permissions of `model`, so that etcd can use it again.
-fn create_like(path: &Path, model: &Path) -> Result<()> {
-    let create = || {
-        let model = fs::metadata(model)?;
-        fs::create_dir_all(path)?;
-        // Only root may give a directory away, and some file systems have no permissions.
-        let _ = fs::set_permissions(path, model.permissions());
-        let _ = chown(path, Some(model.uid()), Some(model.gid()));
-        durable::sync_name(path)
-    };
-    create().with_context(|| format!("cannot create {}", path.display()))
 }

@@ -5,8 +5,7 @@ use super::{
     end::End,
     frame::{FrameReader, write_all},
     hello::{
-        Channel, ClusterReply, Hello, HelloReply, JOIN, JoinRequest, MAGIC, MEMBERS_REQUEST, PROTOCOL,
-        PeerRejection, QUESTION, Question,
+        Channel, Hello, HelloReply, JOIN, JoinRequest, MAGIC, PROTOCOL, PeerRejection, QUESTION, Question,
     },
     limits::{ANSWER_TIMEOUT, HELLO_TIMEOUT},
     link::Link,
@@ -24,7 +23,7 @@ use quorate_core::{
 };
 use serde_json::{Value, json};
 use std::{
-    fmt, io,
+    fmt,
     net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
@@ -200,7 +199,7 @@ async fn answer(
             let reply = match (&certificate, request) {
                 (Err(rejection), _) => JoinReply::Wait(rejection.to_string()),
                 // The sponsor calls back at these URLs. Only with TLS does that prove that the certificate covers them.
-                (_, JoinRequest::Apply(application))
+                (_, JoinRequest::Join(Some(application)))
                     if matches!(stream, Stream::Right(_))
                         && !application.peer_urls.iter().all(|url| url.starts_with("https:")) =>
                 {
@@ -208,7 +207,8 @@ async fn answer(
                         "uses TLS, and accepts only https:// in --initial-advertise-peer-urls".into(),
                     )
                 }
-                (_, JoinRequest::Apply(application)) => (settings.sponsor)(application, address).await,
+                (_, JoinRequest::Join(Some(application))) => (settings.sponsor)(application, address).await,
+                (_, JoinRequest::Join(None)) => list_members(transport).await,
                 (_, JoinRequest::Describe { token, .. }) => JoinReply::Running((settings.describe)(token)),
                 (_, JoinRequest::Identify(_)) => {
                     JoinReply::Wait(format!("member {} still runs there", settings.member))
@@ -216,7 +216,6 @@ async fn answer(
             };
             transport.close_with(stream, reply).await?;
         }
-        Opening::MembersRequest => send_members(transport, stream, certificate.clone()).await?,
         _ if certificate.is_err() => {}
         Opening::Question(question) => {
             transport.close_with(stream, (settings.answer)(question.body).await).await?
@@ -244,29 +243,18 @@ fn member_json(member: &Member) -> Value {
     fields
 }
 
-/// Sends the members of the cluster if the certificate of the process is accepted.
-async fn send_members(
-    transport: &Transport,
-    stream: &mut Stream,
-    certificate: Result<(), CertificateRejection>,
-) -> io::Result<()> {
+async fn list_members(transport: &Transport) -> JoinReply {
     let settings = &transport.0.settings;
-    let roster = async {
-        certificate.map_err(|rejection| rejection.to_string())?;
-        (settings.newest_roster)().await
-    };
-    let reply = match timeout(ANSWER_TIMEOUT, roster).await {
-        Ok(Ok(roster)) => ClusterReply::Members(roster.describe(settings.cluster)),
-        Ok(Err(reason)) => ClusterReply::Unknown(reason),
-        Err(_) => ClusterReply::Unknown("no answer from a quorum in time".into()),
-    };
-    transport.close_with(stream, reply).await
+    match timeout(ANSWER_TIMEOUT, (settings.newest_roster)()).await {
+        Ok(Ok(roster)) => JoinReply::Accepted(roster.describe(settings.cluster)),
+        Ok(Err(reason)) => JoinReply::Wait(reason),
+        Err(_) => JoinReply::Wait("no answer from a quorum in time".into()),
+    }
 }
 
 /// The first message of a connection.
 pub(super) enum Opening {
     Hello(Hello),
-    MembersRequest,
     Question(Question),
     Join(JoinRequest),
     VersionPage,
@@ -282,8 +270,8 @@ impl Opening {
             | Self::Join(JoinRequest::Identify(peer_urls) | JoinRequest::Describe { peer_urls, .. }) => {
                 peer_urls
             }
-            Self::Join(JoinRequest::Apply(application)) => &application.peer_urls,
-            Self::MembersRequest | Self::VersionPage | Self::MembersPage => &[],
+            Self::Join(JoinRequest::Join(Some(application))) => &application.peer_urls,
+            Self::Join(JoinRequest::Join(None)) | Self::VersionPage | Self::MembersPage => &[],
         }
     }
 }
@@ -293,9 +281,6 @@ pub(super) async fn read_opening(stream: &mut Stream, reader: &mut FrameReader) 
         Purpose::Version => return Ok(Opening::VersionPage),
         Purpose::Members => return Ok(Opening::MembersPage),
         Purpose::Peer => {}
-    }
-    if reader.expect(stream, MEMBERS_REQUEST).await? {
-        return Ok(Opening::MembersRequest);
     }
     if reader.expect(stream, QUESTION).await? {
         return Ok(Opening::Question(reader.read(stream).await?.body));

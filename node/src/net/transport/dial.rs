@@ -5,8 +5,8 @@ use super::{
     end::End,
     frame::{FrameReader, write_all},
     hello::{
-        Channel, ClusterReply, Hello, HelloReply, JOIN, JoinRequest, MEMBERS_REQUEST, PROTOCOL, PeerIdentity,
-        QUESTION, Question, check_answerer,
+        Channel, Hello, HelloReply, JOIN, JoinRequest, PROTOCOL, PeerIdentity, QUESTION, Question,
+        check_answerer,
     },
     limits::{ANSWER_TIMEOUT, CONNECT_TIMEOUT_MAX, HELLO_TIMEOUT},
     link::Link,
@@ -195,14 +195,6 @@ impl Drop for Dialler {
     fn drop(&mut self) {
         self.transport.0.settings.observations.set_dial_error(self.member, None);
     }
-}
-
-/// Asks the member at one of these URLs for the members of its cluster. The caller is not a member yet.
-///
-/// # Errors
-/// The reason why there is no response.
-pub(crate) async fn request_members(urls: &[Url], tls: &PeerTls) -> Result<ClusterReply, String> {
-    exchange(urls, tls, MEMBERS_REQUEST.to_vec(), 2 * ANSWER_TIMEOUT).await
 }
 
 /// Sends a request of a starting process, or of its sponsor, to the process at one of these URLs.

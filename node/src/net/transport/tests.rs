@@ -1,11 +1,11 @@
 use super::{
-    hello::{Channel, ClusterReply, Hello, HelloReply, MAGIC, PROTOCOL},
+    hello::{Channel, Hello, HelloReply, MAGIC, PROTOCOL},
     *,
 };
 use crate::{net::tls::self_signed, url::Url};
 use quorate_config::tls::{Allowed, TlsSettings};
 use quorate_core::{
-    cluster::admission::Announced,
+    cluster::{admission::Announced, auto_join::JoinReply},
     command::{COMMAND_BYTES, Member},
     consensus::{ForwardMessage, Message, Proposal, RaftMessage},
     storage::codec,
@@ -401,7 +401,7 @@ async fn a_peer_with_a_rejected_certificate_receives_the_reason() {
     let urls = [Url::parse(&format!("https://{}", b.address)).unwrap()];
     let tls = own(Allowed::All);
     let expected = "no certificate was presented, allowed are the common names [\"member\"]";
-    assert_eq!(request_members(&urls, &tls).await, Ok(ClusterReply::Unknown(expected.into())));
+    assert_eq!(request_members(&urls, &tls).await, Ok(JoinReply::Wait(expected.into())));
     let (mut stream, _) = tls.connect(&urls, SILENCE, &reach::Step::default()).await.unwrap();
     upgrade(&mut stream).await;
     stream.write_all(&hello(1, 2)).await.unwrap();
@@ -433,6 +433,11 @@ async fn a_moved_peer_is_reached_at_its_new_address() {
     exchange(&a, &mut b).await;
 }
 
+async fn request_members(urls: &[Url], tls: &PeerTls) -> Result<JoinReply, String> {
+    let urls = Vec::from_iter(urls.iter().map(ToString::to_string));
+    request_join(&urls, tls, &hello::JoinRequest::Join(None)).await
+}
+
 #[tokio::test]
 async fn a_request_for_the_members_is_answered() {
     let member = quorate_core::command::Member {
@@ -444,8 +449,8 @@ async fn a_request_for_the_members_is_answered() {
     };
     let known = Roster { members: vec![member], ..Roster::default() };
     for (roster, expected) in [
-        (known.clone(), ClusterReply::Members(known.describe(ClusterId(1)))),
-        (Roster::default(), ClusterReply::Unknown("no leader".into())),
+        (known.clone(), JoinReply::Accepted(known.describe(ClusterId(1)))),
+        (Roster::default(), JoinReply::Wait("no leader".into())),
     ] {
         let mut peer = peer_with_roster(1, false, SILENCE, roster).await;
         peer.serve();

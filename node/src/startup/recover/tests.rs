@@ -184,7 +184,7 @@ fn a_rejected_founder_joins_under_its_new_id() {
     let recovery = recover(&open(home.path()), &joining(&join), MemoryBudget::default()).unwrap();
     assert_eq!((recovery.identity, recovery.bootstrap), (place(9).identity, place(9).configuration));
     assert!(recovery.log.entries.is_empty() && recovery.machine.configuration().is_none());
-    assert!(home.path().join("member/wal/aside-1").exists());
+    assert!(home.path().join("member/aside/1-replaced/wal").exists());
 }
 
 #[test]
@@ -319,7 +319,7 @@ fn interrupted_deletions_are_finished() {
     let home = tempfile::tempdir().unwrap();
     found(home.path(), &[]);
     let void = home.path().join("member/state-1.void");
-    let damaged = home.path().join("member/state.damaged-1");
+    let damaged = home.path().join("member/aside/1-damaged/state");
     for path in [&void, &damaged] {
         fs::create_dir_all(path.join("keyspaces/1")).unwrap();
     }
@@ -539,7 +539,7 @@ fn a_lost_state_is_rebuilt_from_a_complete_log() {
     let (path, end) = journal(&directory);
     flip(&path, end / 2);
     let recovery = recover(&directory, &flags("one"), MemoryBudget::default()).unwrap();
-    assert!(home.path().join("member/state.damaged-1").exists());
+    assert!(home.path().join("member/aside/1-damaged/state").exists());
     assert_eq!((recovery.log.base.index, recovery.log.entries.len()), (LogIndex(0), 52));
 }
 
@@ -555,7 +555,7 @@ fn a_state_with_values_of_a_later_revision_is_rebuilt() {
     member.persister.queue(StoreWork::Persist { number, batch, applied, after }, after);
     member.end();
     let recovery = recover(&open(home.path()), &flags("one"), MemoryBudget::default()).unwrap();
-    assert!(home.path().join("member/state.damaged-1").exists());
+    assert!(home.path().join("member/aside/1-damaged/state").exists());
     assert_eq!(recovery.log.entries.len(), 3);
 }
 
@@ -613,6 +613,32 @@ fn a_log_without_its_beginning_is_rejected_and_unchanged() {
 }
 
 #[test]
+fn a_start_without_an_intact_log_of_its_own_changes_no_file() {
+    type Harm = fn(&DataDir);
+    let harms: [Harm; 3] = [
+        |directory| flip(&only_segment(directory), 20_000),
+        |directory| fs::remove_file(only_segment(directory)).unwrap(),
+        |directory| owner::record(directory.root(), MemberId(9)).unwrap(),
+    ];
+    for harm in harms {
+        let home = tempfile::tempdir().unwrap();
+        let mut member = SingleMember::found(home.path(), WalSettings::default());
+        member.run(&(0..50).map(put).collect::<Vec<_>>());
+        member.run(&[put(50)]);
+        member.end();
+        let directory = open(home.path());
+        let (path, end) = journal(&directory);
+        let torn = fs::OpenOptions::new().write(true).open(&path).unwrap();
+        std::os::unix::fs::FileExt::write_all_at(&torn, &[1; 100], end as u64).unwrap();
+        fs::write(path.with_file_name("stray.jnl"), "of another program").unwrap();
+        harm(&directory);
+        let before = content(home.path());
+        recover(&directory, &flags("one"), MemoryBudget::default()).unwrap_err();
+        assert!(content(home.path()) == before, "the refused start has changed files");
+    }
+}
+
+#[test]
 fn a_truncated_segment_is_rejected_and_unchanged() {
     for length in [0, 100, 5_000, 9_000, 60_000] {
         let home = tempfile::tempdir().unwrap();
@@ -658,7 +684,9 @@ fn an_interrupted_first_start_is_repeated_and_keeps_its_files() {
     let segment = directory.wal().join("0000000000000001.wal");
     fs::write(&segment, vec![0; 1 << 20]).unwrap();
     assert!(recover(&directory, &flags("one"), MemoryBudget::default()).unwrap().founded);
-    assert!(directory.wal().join("aside-1/0000000000000001.wal").exists() && !segment.exists());
+    assert!(
+        home.path().join("member/aside/1-unfinished/wal/0000000000000001.wal").exists() && !segment.exists()
+    );
     assert!(recover(&directory, &flags("one"), MemoryBudget::default()).unwrap().founded);
 }
 

@@ -122,7 +122,7 @@ impl Persister {
     }
 
     #[must_use]
-    pub const fn metrics(&self) -> &StoreMetrics {
+    pub(crate) const fn metrics(&self) -> &StoreMetrics {
         &self.metrics
     }
 

@@ -3,6 +3,7 @@
 
 use super::{FjallReader, Keyspaces, StateError, StateStore, failed, sync_name, writer::StateWriter};
 use crate::storage::{
+    aside::{self, Reason},
     data_dir::{DELETED_EXTENSION, StateDirectories, is_being_deleted},
     durable,
 };
@@ -135,11 +136,10 @@ impl StateStore {
         if is_being_deleted(path) || !path.join(super::DIVERGED).exists() {
             return Self::delete(path);
         }
-        // Bad memory may cause any number of repairs, so only two states are kept.
-        let [first, last] = ["diverged-first", "diverged-last"].map(|name| path.with_file_name(name));
-        let aside = if first.exists() { last } else { first };
-        delete(&aside)?;
-        durable::rename(path, &aside).map_err(failed("move aside", path))?;
+        // Bad memory may cause any number of repairs, so only the first and the last state are kept.
+        let member = durable::parent(path);
+        Reason::Diverged.folders(member).iter().skip(1).try_for_each(|earlier| delete(earlier))?;
+        let aside = aside::put(path, member, Reason::Diverged).map_err(failed("move aside", path))?;
         tracing::warn!(
             target: "quorate", moved_to = %aside.display(),
             "moved the diverged state aside; delete it when you no longer need it"

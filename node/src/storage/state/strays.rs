@@ -2,25 +2,24 @@
 //! them, takes others for damage, and deletes a few. So they are moved away before it opens the store.
 
 use super::{StateError, failed};
-use crate::storage::durable;
+use crate::storage::{
+    aside::{self, Reason},
+    durable,
+};
 use std::{
     fs, io,
     path::{Path, PathBuf},
 };
 
-/// Moves each stray into a new folder `stray-N` next to the store.
+/// Moves each stray into a folder of its own, because two may have one name.
 pub(super) fn move_aside(store: &Path) -> Result<(), StateError> {
-    let mut folders = (1_u64..).map(|number| durable::parent(store).join(format!("stray-{number}")));
     for stray in find(store).map_err(failed("list the files of", store))? {
-        let folder = folders.find(|folder| folder.symlink_metadata().is_err()).expect("numbers do not end");
-        let target = folder.join(stray.file_name().unwrap_or_default());
-        if let Err(error) = fs::create_dir(&folder).and_then(|()| fs::rename(&stray, &target)) {
-            let _ = fs::remove_dir(folder);
-            return Err(StateError::Failed(format!(
+        let target = aside::put(&stray, durable::parent(store), Reason::Stray).map_err(|error| {
+            StateError::Failed(format!(
                 "{} does not belong to Quorate, and cannot be moved away: {error}; remove or hide it",
                 stray.display()
-            )));
-        }
+            ))
+        })?;
         tracing::warn!(
             target: "quorate", from = %stray.display(), to = %target.display(),
             "moved a file or folder of another program out of the state store"

@@ -540,9 +540,9 @@ fn a_damaged_store_is_moved_aside_and_replaced() {
     }
     let what = open_error(&directory);
     let store = StateStore::replace_lost(&directory, MemoryBudget::default(), data_key(), &what).unwrap();
-    assert!(store.repaired.as_ref().unwrap().contains("state.damaged-1"), "{:?}", store.repaired);
+    assert!(store.repaired.as_ref().unwrap().contains("aside/1-damaged"), "{:?}", store.repaired);
     assert_eq!(store.reader().get(Table::Meta, b"applied").unwrap(), None);
-    assert!(parent.path().join("state.damaged-1/keyspaces").is_dir());
+    assert!(parent.path().join("aside/1-damaged/state/keyspaces").is_dir());
 }
 
 #[test]

@@ -83,7 +83,7 @@ pub fn restore_founder(request: &Request<'_>) -> Result<(Revision, Vec<String>)>
         Destination { forks, bump_revision, mark_compacted, ..new_member::destination(founding) };
     let log = LogToContinue::empty(Founding { cluster, ..founding.clone() }.identity());
     let restored = source.revision();
-    request.make_room(restored)?;
+    request.check_revision(restored)?;
     source.import(directory, log, &destination, &|_| {})?;
     Ok((restored, warnings))
 }

@@ -20,7 +20,8 @@ use quorate_core::{
 use quorate_etcd::{Destination, hash_of_empty_etcd, hash_of_etcd};
 use quorate_node::{
     clock::Clock,
-    import::{self, LogToContinue, Unfinished},
+    import::{self, LogToContinue},
+    storage::unfinished::Unfinished,
 };
 use quorate_web::proto::etcdserverpb::{
     HashKvRequest, HashKvResponse, maintenance_client::MaintenanceClient,

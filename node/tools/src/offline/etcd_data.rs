@@ -32,10 +32,9 @@ pub fn inspect(source: &Source<'_>, progress: Progress<'_>, report: &mut Report)
     let places = Places::of(source.root, source.wal);
     match places.find()? {
         Found::Nothing => return Ok(false),
-        Found::Interrupted => report.find(
-            Severity::Note,
-            "an import of the data of etcd was interrupted; the next start completes it",
-        ),
+        Found::Interrupted => {
+            report.find(Severity::Note, "a move of files was interrupted; the next start completes it");
+        }
         Found::Unusable(reason) => report.find(Severity::Fatal, reason),
         Found::Whole => {
             let _lock = places.lock(FlockArg::LockSharedNonblock)?;

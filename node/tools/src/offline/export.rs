@@ -1,7 +1,7 @@
 //! Writes a snapshot from the data directory of a stopped member, and changes nothing in it. This works even if
 //! the member does not start, as long as the index of its state store is intact.
 
-use super::Source;
+use super::{Source, settings_without_member};
 use anyhow::{Result, anyhow};
 use aws_lc_rs::digest::{self, SHA256};
 use quorate_config::memory::MemoryBudget;
@@ -11,7 +11,6 @@ use quorate_core::{
 };
 use quorate_etcd::{BackupWalk, Versions};
 use quorate_node::{
-    import::etcd_data::settings_without_member,
     startup::recover::{Found, Phases},
     storage::{data_dir::DataDir, wal},
 };

@@ -19,12 +19,14 @@ use quorate_core::{
     wal::{Recovered, segment_file_name},
 };
 use quorate_node::{
-    import::{self, etcd_data::MemberReport},
+    import::etcd_data::MemberReport,
     startup::recover::{Found, LogError, Phases},
     storage::{
+        aside::Reason,
         data_dir::{DataDir, KEY},
         disk_bytes, encryption, owner,
         state::{check_files, has_damaged_mark},
+        unfinished::require_finished_restore,
         wal,
     },
 };
@@ -51,7 +53,7 @@ pub fn inspect(source: &Source<'_>, progress: Progress<'_>) -> Result<Report> {
         return Ok(report);
     }
     report.format = "quorate".into();
-    if let Err(unfinished) = import::require_finished_restore(source.root) {
+    if let Err(unfinished) = require_finished_restore(source.root) {
         report.find(Severity::Fatal, unfinished.to_string());
         return Ok(report);
     }
@@ -195,6 +197,14 @@ fn find_small_damage(source: &Source<'_>, report: &mut Report) -> Result<()> {
         );
         report.find(Severity::Repairable, text);
     }
+    for folder in Reason::Damaged.folders(&member) {
+        let text = format!(
+            "{} has {} bytes of a damaged state store that an earlier start has replaced; delete it to free the space",
+            folder.display(),
+            disk_bytes(&folder)
+        );
+        report.find(Severity::Note, text);
+    }
     let unreadable = || format!("cannot read {}", member.display());
     let entries = match fs::read_dir(&member) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -203,15 +213,7 @@ fn find_small_damage(source: &Source<'_>, report: &mut Report) -> Result<()> {
     for entry in entries {
         let path = entry.with_context(unreadable)?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        if name.contains(".damaged-") {
-            let bytes = disk_bytes(&path);
-            let text = format!(
-                "{} has {bytes} bytes of a damaged state store that an earlier start has replaced; delete it \
-                 to free the space",
-                path.display()
-            );
-            report.find(Severity::Note, text);
-        } else if name.starts_with("state") && has_damaged_mark(&path).with_context(unreadable)? {
+        if name.starts_with("state") && has_damaged_mark(&path).with_context(unreadable)? {
             let text = format!(
                 "one of the two sync marks in {} is damaged. The next start replaces it; check the disk",
                 path.display()

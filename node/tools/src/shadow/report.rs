@@ -1,12 +1,12 @@
 //! The report of a shadow, for people and for Prometheus. It names no key.
 
+use super::directory::{Record, Run};
 use prometheus_client::{
     encoding::text::encode,
     metrics::{counter::ConstCounter, gauge::ConstGauge},
     registry::Registry,
 };
 use quorate_etcd::Part;
-use quorate_node::import::etcd_data::{Record, Run};
 use quorate_web::size_text;
 use std::fmt;
 

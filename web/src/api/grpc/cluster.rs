@@ -54,6 +54,9 @@ impl<B: Backend> Service<B> {
         call: &Call,
     ) -> Result<pb::MemberRemoveResponse, ApiError> {
         self.admit_root(call)?;
+        if self.backend.current().is_superseded() {
+            return Err(ApiError::MayHaveNewerData);
+        }
         let members = self.reconfigure(MembershipChange::Remove(MemberId(request.id)), call).await?;
         Ok(pb::MemberRemoveResponse { header: self.header(Revision(0)), members })
     }

@@ -232,7 +232,7 @@ impl<B: Backend> Service<B> {
     async fn range_view(&self, range: &Range, step: &mut Step<'_>) -> Result<Arc<View<B::Reader>>, ApiError> {
         let consistency =
             if range.serializable { Consistency::Serializable } else { Consistency::Linearizable };
-        let view = self.recorded_view(consistency, step).await?;
+        let view = self.view_of_keys(consistency, step).await?;
         view.auth().check_read(step.call.context.caller, &range.range)?;
         self.server.metrics().counters.ranges.inc();
         Ok(view)
@@ -242,7 +242,7 @@ impl<B: Backend> Service<B> {
         let mut step =
             self.step(RequestKind::ReadonlyTxn, KeyPrefix::of_txn(&txn), call).with_keys(Keys::of_txn(&txn));
         let reply = async {
-            let view = self.recorded_view(consistency, &mut step).await?;
+            let view = self.view_of_keys(consistency, &mut step).await?;
             view.check_may_read(call.context.caller, &txn)?;
             self.evaluate(view, Op::Txn(txn), knob!(UNCOUNTED_BYTES, 100) as u64, call).await
         };

@@ -238,7 +238,7 @@ pub(in crate::api::console) fn explain_alarm(kind: AlarmKind) -> (&'static str, 
         ),
         AlarmKind::Superseded => (
             "This cluster has gone back in time: a member, another cluster or the backup has newer data. It serves no \
-             writes.",
+             writes and no linearizable reads, and removes no member.",
             "Read the logs of the members for the place of that data. Save a snapshot, and add these members to the \
              other cluster, or restore the backup. To keep this data instead, stop the other cluster or choose a new \
              `--backup-to`, and run `quorate alarm disarm`.",

@@ -67,7 +67,7 @@ pub(super) fn disks(evidence: &Evidence<'_>, is_severe: bool) -> Option<Finding>
         })
         .unzip();
     sentences.sort();
-    let next_step = "Enlarge the disk, or delete other files on it, such as the folders `aside-*` and `*.damaged-*` \
+    let next_step = "Enlarge the disk, or delete other files on it, such as the folders in `member/aside` \
                      of earlier repairs in the data directory. Or delete keys, and run `quorate compaction`. \
                      The member then catches up by itself. If its snapshot still does not fit, replace the member.";
     (!members.is_empty())

@@ -1,20 +1,20 @@
 //! The state machine and the state store of a member, without a log, Raft or clients.
 
-use crate::{
-    import::IMPORTED_STATE,
-    startup::recover::machine_limits,
-    storage::{
-        data_dir::DataDir,
-        state::{FjallReader, Persister, StateStore},
-    },
-};
+use crate::offline::settings_without_member;
 use anyhow::{Context as _, Result, anyhow, bail};
 use quorate_config::memory::MemoryBudget;
 use quorate_core::{
     consensus::Entry,
-    machine::{Machine, MachineEffect, MachineInput, MachineSettings, View},
+    machine::{Machine, MachineEffect, MachineInput, View},
     member::{StoreDone, StoreWork},
-    types::{BatchNumber, Incarnation, LogId, MemberId, WriteNumber},
+    types::{BatchNumber, LogId, WriteNumber},
+};
+use quorate_node::{
+    import::IMPORTED_STATE,
+    storage::{
+        data_dir::DataDir,
+        state::{FjallReader, Persister, StateStore},
+    },
 };
 use std::sync::{Arc, mpsc};
 
@@ -40,13 +40,6 @@ impl Drop for Closing {
     fn drop(&mut self) {
         self.0.take().into_iter().for_each(Persister::close);
     }
-}
-
-/// The settings of a machine that runs in no member.
-#[must_use]
-pub fn settings_without_member(memory: MemoryBudget) -> MachineSettings {
-    #[expect(clippy::disallowed_methods, reason = "no request has this incarnation")]
-    MachineSettings { member: MemberId(1), incarnation: Incarnation(1), limits: machine_limits(memory) }
 }
 
 impl Replica {

@@ -1,22 +1,22 @@
 //! Applies the committed entries of a running etcd to a state of Quorate, and compares the result.
 
 use super::{
-    conversion::{Flags, Replay, newest_snapshot},
-    members::Members,
-    places::Places,
     replica::Replica,
     tail::{Gap, Tail},
-};
-use crate::{
-    import::{DatabaseFile, Import},
-    storage::data_dir::DataDir,
 };
 use anyhow::{Context as _, Result, ensure};
 use quorate_core::{
     kv::auth::Auth,
-    types::{LogId, LogIndex, Revision},
+    types::{LogId, LogIndex},
 };
-use quorate_etcd::{Database, Difference, EtcdEntry, EtcdState, Part};
+use quorate_etcd::{Database, Difference, EtcdEntry, EtcdState};
+use quorate_node::{
+    import::{
+        DatabaseFile, Import,
+        etcd_data::{Flags, Members, Places, Replay, newest_snapshot},
+    },
+    storage::data_dir::DataDir,
+};
 use serde::{Deserialize, Serialize};
 use std::{
     thread,
@@ -29,7 +29,7 @@ const BATCH_BYTES: usize = 4 << 20;
 /// An entry that etcd has applied must appear in its log within this time.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause at the end of the log.
-pub const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// An entry in the log of one member, with [`EtcdEntry::checksum`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -205,12 +205,11 @@ impl Follower {
         Ok(())
     }
 
-    /// Compares the state with a database of etcd, but only the keys from the revision `from` on. The database must
-    /// have all entries that were applied here, and none after `known`.
+    /// Compares the state with a database of etcd. The database must have all
+    /// entries that were applied here, and none after `known`.
     pub fn compare(
         &mut self,
         (database, state): (&Database<DatabaseFile>, &EtcdState),
-        from: Revision,
         known: LogId,
     ) -> Result<Option<Difference>> {
         let newest = database.newest_revision()?;
@@ -228,28 +227,6 @@ impl Follower {
                 other = None;
             }
         }
-        Ok(Difference::in_keys(&view, database, state, from).context("cannot compare the keys")?.or(other))
-    }
-
-    /// As [`Self::compare`], for the database of a stopped etcd. That lacks the last entries after a crash. The
-    /// leases and the revision at its last entry are unknown then.
-    pub fn compare_with_stopped(
-        &mut self,
-        (database, state): (&Database<DatabaseFile>, &EtcdState),
-        from: Revision,
-    ) -> Result<Option<Difference>> {
-        self.catch_up(state.applied.index, state.applied)?;
-        let view = self.replica.view();
-        let newest = database.newest_revision()?;
-        let is_ahead = view.applied().index > state.applied.index;
-        let may_differ = |found: &Difference| match found.part {
-            Part::Revision => view.revision() > found.revision,
-            Part::Leases => true,
-            _ => false,
-        };
-        let other = Difference::beside_keys(&view, state, newest)
-            .into_iter()
-            .find(|found| !(is_ahead && may_differ(found)));
-        other.map_or_else(|| Ok(Difference::in_keys(&view, database, state, from)?), |other| Ok(Some(other)))
+        Ok(Difference::in_keys(&view, database, state).context("cannot compare the keys")?.or(other))
     }
 }

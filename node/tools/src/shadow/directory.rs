@@ -2,45 +2,38 @@
 //!
 //! ```text
 //!  shadow.json      the record
-//!  member/state-1   the state store. A start in the place of etcd takes it over
+//!  member/state-1   the state store
 //!  snapshot.db      a snapshot of etcd, only during a comparison
-//!  stop             a starting member asks the shadow to end
 //! ```
 
 use super::{
-    conversion::{Converted, Flags},
     follower::{Follower, Mark, PAUSE},
-    places::Places,
     tail::{self, Gap},
 };
-use crate::{
-    clock::Clock,
-    import::{DatabaseFile, IMPORTED_STATE, exists, rename},
-    storage::{
-        data_dir::DataDir, disk_bytes, durable, error::StorageError, state::StateStore, wal::LOST_AND_FOUND,
-    },
-};
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use quorate_core::{
     types::{LogId, LogIndex, Revision, WallMs},
     wal::Identity,
 };
 use quorate_etcd::{Database, Difference, EtcdState};
+use quorate_node::{
+    clock::Clock,
+    import::{
+        DatabaseFile, IMPORTED_STATE,
+        etcd_data::{Flags, Places},
+        exists,
+    },
+    storage::{data_dir::DataDir, disk_bytes, durable, state::StateStore, wal::LOST_AND_FOUND},
+};
 use serde::{Deserialize, Serialize};
 use std::{
     fs,
     path::{Path, PathBuf},
     thread,
-    time::{Duration, Instant},
 };
 
 const RECORD: &str = "shadow.json";
 const SNAPSHOT: &str = "snapshot.db";
-const STOP: &str = "stop";
-/// The place of a shadow whose state must be visible in the container of the member.
-const WITHIN_DATA: &str = "quorate-shadow";
-/// A starting member waits this long for the end of a shadow.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The results of a shadow, which outlast its process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -107,13 +100,11 @@ pub struct Shadow {
 }
 
 impl Shadow {
-    /// The directories in which a starting member looks for a shadow. The first is the default.
-    #[must_use]
-    pub fn directories_for(data_dir: &Path) -> [PathBuf; 2] {
-        let root = fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.into());
-        let mut beside = root.clone().into_os_string();
+    /// The default directory.
+    pub fn beside(data_dir: &Path) -> PathBuf {
+        let mut beside = fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.into()).into_os_string();
         beside.push(".shadow");
-        [beside.into(), root.join(WITHIN_DATA)]
+        beside.into()
     }
 
     /// Locks the directory, and creates it if it is missing.
@@ -138,10 +129,8 @@ impl Shadow {
         let directory = DataDir::open(path, None)?;
         let text = fs::read(path.join(RECORD))
             .with_context(|| format!("cannot read {}", path.join(RECORD).display()))?;
-        for name in [SNAPSHOT, STOP] {
-            // They exist only after an earlier process.
-            let _ = fs::remove_file(path.join(name));
-        }
+        // It exists only after an earlier process.
+        let _ = fs::remove_file(path.join(SNAPSHOT));
         // The state is only a cache, so a damaged record costs a new snapshot.
         let record = serde_json::from_slice(&text).unwrap_or_default();
         Ok(Self { follower: None, directory, places, flags, record })
@@ -169,12 +158,6 @@ impl Shadow {
     #[must_use]
     pub fn disk_bytes(&self) -> (u64, u64) {
         (disk_bytes(&self.directory.states().path(IMPORTED_STATE)), disk_bytes(&self.places.database()))
-    }
-
-    /// Whether a member of Quorate wants to take over the state in this directory.
-    #[must_use]
-    pub fn is_asked_to_stop(directory: &Path) -> bool {
-        directory.join(STOP).exists()
     }
 
     /// The member of etcd.
@@ -274,7 +257,7 @@ impl Shadow {
         let (database, state) = self.take_snapshot()?;
         self.require_origin(state.has_members_in_v2_store())?;
         let follower = self.following()?;
-        let difference = follower.compare((&database, &state), Revision(0), known)?;
+        let difference = follower.compare((&database, &state), known)?;
         let now = Moment::of(follower);
         if difference.is_some() {
             // If the files of etcd were replaced meanwhile, the difference means nothing.
@@ -302,75 +285,15 @@ impl Shadow {
         save(self.directory.root(), &self.record)
     }
 
-    /// Moves the state of the shadow in `path` to `target`, if it is the state that an import of `converted` leads
-    /// to. Ends a shadow that still runs. Returns the last entry in the state.
+    /// Deletes the state, which is not encrypted. The record stays.
     ///
     /// # Errors
-    /// The reason for a doubt. The caller then imports the database.
-    pub(super) fn hand_over(
-        path: &Path,
-        (places, flags): (&Places, Flags),
-        converted: &Converted,
-        target: &Path,
-    ) -> Result<LogId> {
-        let mut shadow = Self::wait_and_open(path, places, flags)?;
-        let run = shadow.record.run.clone().context("the shadow has no state")?;
-        ensure!(run.difference.is_none(), "the shadow has found a difference");
-        let Converted { database, state, destination, log, .. } = converted;
-        shadow.require_origin(state.has_members_in_v2_store())?;
-        shadow.resume()?;
-        let follower = shadow.following()?;
-        // The text of a difference names a key, which does not belong into a log.
-        if let Some(found) = follower.compare_with_stopped((database, state), run.equal.revision)? {
-            bail!("it differs from the database of etcd at revision {}", found.revision);
-        }
-        follower.replica.sync()?;
-        let view = follower.replica.view();
-        let applied = view.applied();
-        let is_in_log = applied == destination.applied || log.entries.iter().any(|entry| entry.id == applied);
-        ensure!(is_in_log, "the log of etcd lacks its last entry, {applied}");
-        ensure!(
-            *view.configuration() == destination.configuration,
-            "it has other members than the database of etcd"
-        );
-        drop(view);
-        shadow.follower = None;
-        rename(&shadow.directory.states().path(IMPORTED_STATE), target)?;
-        shadow.record.run = None;
-        // Without its state, the shadow begins again in any case.
-        let _ = shadow.save();
-        Ok(applied)
-    }
-
-    /// Ends the shadow in `path`, and deletes its state, which is not encrypted.
-    pub(super) fn discard(path: &Path, places: &Places, flags: Flags) -> Result<()> {
-        let mut shadow = Self::wait_and_open(path, places, flags)?;
-        shadow.record.run = None;
-        shadow.save()?;
-        Ok(StateStore::delete(&shadow.directory.states().path(IMPORTED_STATE))?)
-    }
-
-    fn wait_and_open(path: &Path, places: &Places, flags: Flags) -> Result<Self> {
-        let end = Instant::now() + STOP_PATIENCE;
-        loop {
-            match Self::open(path, places.clone(), flags) {
-                Err(error)
-                    if matches!(
-                        error.downcast_ref(),
-                        Some(StorageError::Locked { .. } | StorageError::WalLocked(_))
-                    ) && Instant::now() < end =>
-                {
-                    fs::write(path.join(STOP), []).context("cannot ask the shadow to stop")?;
-                    thread::sleep(PAUSE / 4);
-                }
-                opened => return opened,
-            }
-        }
-    }
-
-    /// Whether a shadow has used the directory.
-    pub(super) fn is_in(path: &Path) -> bool {
-        path.join(RECORD).exists()
+    /// The disk fails.
+    pub fn discard(&mut self) -> Result<()> {
+        self.follower = None;
+        // It exists only during a comparison.
+        let _ = fs::remove_file(self.snapshot_path());
+        Ok(StateStore::delete(&self.directory.states().path(IMPORTED_STATE))?)
     }
 }
 

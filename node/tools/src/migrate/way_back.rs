@@ -8,26 +8,7 @@
 //! Each member keeps its term, its vote and the IDs of its entries. So the members may have stopped at different
 //! entries: etcd's Raft decides about the last ones, as it would after a restart.
 
-use super::{
-    entry::Effect,
-    members::Members,
-    places::{Places, list},
-    replica::settings_without_member,
-    v2_store,
-};
-use crate::{
-    import::{DatabaseFile, exists, rename},
-    startup::{
-        own_backup,
-        recover::{Found, Phases},
-    },
-    storage::{
-        data_dir::{self, DataDir},
-        durable,
-        state::FjallReader,
-        wal,
-    },
-};
+use crate::offline::settings_without_member;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use nix::{
     fcntl::FlockArg,
@@ -44,6 +25,25 @@ use quorate_core::{
     wal::{Identity, Recovered},
 };
 use quorate_etcd::{BackupWalk, EtcdLogFile, EtcdSnapshot, EtcdState, Versions};
+use quorate_node::{
+    import::{
+        DatabaseFile,
+        etcd_data::{Effect, Members, Places, with_only_members},
+        exists,
+    },
+    startup::{
+        own_backup,
+        recover::{Found, Phases},
+    },
+    storage::{
+        aside::{self, Reason},
+        data_dir::{self, DataDir},
+        durable, earlier_moves,
+        moves::{self, Plan},
+        state::FjallReader,
+        wal,
+    },
+};
 use quorate_web::proto::etcdserverpb::{self as pb, request_op::Request};
 use std::{
     fs::{self, File},
@@ -53,10 +53,8 @@ use std::{
     sync::Arc,
 };
 
-/// While this file is in `member`, a log of etcd proves that all files of etcd are complete.
-const LEAVING: &str = "quorate-leaving";
-/// The directory in `member` for the files of Quorate.
-const ASIDE: &str = "quorate-aside";
+/// A file of etcd before it has its name.
+const UNFINISHED: &str = "quorate-leaving.new";
 const FIRST_LOG: &str = "0000000000000000-0000000000000000.wal";
 /// Bytes of the database that are in memory at a time.
 const PIECE_BYTES: usize = 1 << 20;
@@ -103,11 +101,15 @@ impl WayBack<'_> {
     /// The member runs, its data cannot be converted, or the disk fails. The text has the next step.
     pub fn go(&self) -> Result<Option<WentBack>> {
         let places = Places::of(self.root, self.wal);
-        let marker = places.member.join(LEAVING);
         become_owner(&places)?;
+        let pending = Plan::pending(self.root, &places.log)?.map(|plan| plan.reason());
+        ensure!(
+            pending.is_none_or(|reason| reason == Reason::Quorate),
+            "a start of Quorate was interrupted while it moved files; {SETTLE}"
+        );
         if data_dir::has_log_of_etcd(&places.log) {
             ensure!(
-                exists(&marker)?,
+                pending.is_some() || exists(&places.member.join(earlier_moves::LEAVING))?,
                 "{} has the data of etcd already; nothing was changed. If Quorate has run on a copy of this directory, \
                  only that copy has the later writes: run this command with the --data-dir of Quorate, which is \
                  /var/lib/quorate/default for its packages",
@@ -115,7 +117,8 @@ impl WayBack<'_> {
             );
             // A running etcd needs its spare log file, which looks like one of Quorate.
             let _lock = places.lock(FlockArg::LockExclusiveNonblock)?;
-            return self.finish(&places).map(|()| None);
+            moves::finish(self.root, &places.log)?;
+            return self.switch(&places, None).map(|()| None);
         }
         ensure!(
             data_dir::has_own_data(self.root, &places.log) && wal::has_segments(&places.log),
@@ -129,13 +132,12 @@ impl WayBack<'_> {
     }
 
     fn versions(&self, places: &Places) -> Result<Versions> {
-        let imported = || {
-            let state =
-                EtcdState::read(&DatabaseFile::database(&places.moved_database()?, None).ok()?).ok()?;
+        let of_database = |path: &PathBuf| {
+            let state = EtcdState::read(&DatabaseFile::database(path, None).ok()?).ok()?;
             Versions::of_release(state.cluster_version.strip_suffix(".0")?)
         };
         self.release
-            .map_or_else(imported, Versions::of_release)
+            .map_or_else(|| places.imported_databases().iter().find_map(of_database), Versions::of_release)
             .context("the release of etcd is unknown: add --etcd-version")
     }
 
@@ -168,7 +170,7 @@ impl WayBack<'_> {
             last: base.applied(),
             voters: configuration.voters.clone(),
             learners: configuration.learners.clone(),
-            v2_store: v2_store::with_only_members(&Members::of_view(&base), &versions.cluster),
+            v2_store: with_only_members(&Members::of_view(&base), &versions.cluster),
         };
         let log_file = encode_log(log, &snapshot, &mut machine, doubted)?;
         let end = machine.view();
@@ -182,11 +184,10 @@ impl WayBack<'_> {
         write_database(&base, versions, places)?;
         let name = format!("{:016x}-{:016x}.snap", snapshot.last.term.0, snapshot.last.index.0);
         write_file(places, &places.snap.join(name), |file| file.write_all(&snapshot.encode()))?;
-        write_file(places, &places.member.join(LEAVING), |_| Ok(()))?;
         let _lock = places.lock(FlockArg::LockExclusiveNonblock)?;
-        // From here on, etcd starts on the directory, and Quorate does not.
-        write_file(places, &places.log.join(FIRST_LOG), |file| file.write_all(&log_file))?;
-        self.finish(places)?;
+        let unnamed = places.log.join(UNFINISHED);
+        write_file(places, &unnamed, |file| file.write_all(&log_file))?;
+        self.switch(places, Some(&unnamed))?;
         Ok(WentBack {
             identity: log.identity.clone(),
             term: log.term,
@@ -204,10 +205,22 @@ impl WayBack<'_> {
         Ok(fs::metadata(&path).with_context(|| format!("cannot read {}", path.display()))?.len())
     }
 
-    fn finish(&self, places: &Places) -> Result<()> {
+    /// Gives the log of etcd its name, unless it has that already, and moves the files of Quorate aside.
+    fn switch(&self, places: &Places, unnamed_log: Option<&Path>) -> Result<()> {
         // It has only the rest of a trial restore, or a socket of an earlier release, which kubeadm cannot copy.
         let _ = fs::remove_dir_all(self.root.join(own_backup::FOLDER));
-        move_aside(places)
+        let mut plan = Plan::new(self.root, &places.log, Reason::Quorate);
+        if let Some(unnamed) = unnamed_log {
+            // From here on, etcd starts on the directory, and Quorate only by an import.
+            plan.install(unnamed, &places.log.join(FIRST_LOG));
+        }
+        let segments = wal::list(&places.log)?;
+        segments.remove_unfinished()?;
+        let stays = ["snap", "wal", aside::FOLDER, moves::PLAN, wal::LOST_AND_FOUND];
+        plan.put_aside(
+            segments.paths().chain(data_dir::files(&places.member, |name| !stays.contains(&name))?),
+        );
+        Ok(plan.run()?)
     }
 }
 
@@ -342,7 +355,7 @@ fn write_database(view: &View<FjallReader>, versions: Versions, places: &Places)
 
 /// Gives a file its name only when it is complete and synced. It gets the owner of the member's files.
 fn write_file(places: &Places, path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<()> {
-    let unfinished = path.with_file_name(format!("{LEAVING}.new"));
+    let unfinished = path.with_file_name(UNFINISHED);
     let write = || {
         // The name may be left from an interruption, or be a link.
         let _ = fs::remove_file(&unfinished);
@@ -358,31 +371,4 @@ fn write_file(places: &Places, path: &Path, fill: impl FnOnce(&mut File) -> io::
     write()
         .inspect_err(|_| drop(fs::remove_file(&unfinished)))
         .with_context(|| format!("cannot write {}", path.display()))
-}
-
-/// Moves the files of Quorate aside, and renames those of the earlier etcd, which would block the next import.
-fn move_aside(places: &Places) -> Result<()> {
-    let segments = wal::list(&places.log)?;
-    segments.remove_unfinished()?;
-    segments.move_aside(&places.log)?;
-    let stays =
-        |name: &str| ["snap", "wal", LEAVING, wal::LOST_AND_FOUND].contains(&name) || name.starts_with(ASIDE);
-    let files = list(&places.member, |name| !stays(name))?;
-    let aside = numbered(&places.member.join(ASIDE));
-    fs::create_dir(&aside).with_context(|| format!("cannot create {}", aside.display()))?;
-    for file in files {
-        rename(&file, &aside.join(file.file_name().unwrap_or_default()))?;
-    }
-    for earlier in places.asides().iter().filter(|earlier| earlier.exists()) {
-        rename(earlier, &numbered(earlier))?;
-    }
-    let marker = places.member.join(LEAVING);
-    let removed = fs::remove_file(&marker).and_then(|()| durable::sync_name(&marker));
-    removed.with_context(|| format!("cannot delete {}", marker.display()))
-}
-
-/// The path with the first number that is not in use.
-fn numbered(path: &Path) -> PathBuf {
-    let mut names = (1_u64..).map(|number| PathBuf::from(format!("{}-{number}", path.display())));
-    names.find(|name| !name.exists()).expect("numbers do not end")
 }

@@ -1,14 +1,13 @@
 //! Reads the committed entries of a running etcd from its log files. It takes no lock, and keeps no file open:
 //! either would keep etcd from freeing space.
 
-use super::conversion::first_index;
-use crate::storage::data_dir;
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_core::{
     types::{LogId, LogIndex, Term},
     wal::Identity,
 };
 use quorate_etcd::{EtcdEntry, EtcdFrame, EtcdRecord, EtcdRecords};
+use quorate_node::{import::etcd_data::first_index, storage::data_dir};
 use std::{
     collections::VecDeque,
     fs::File,
