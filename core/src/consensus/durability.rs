@@ -44,6 +44,8 @@ pub(super) struct Durability {
     sealed_at: Monotonic,
     /// How long the newest durable write has taken, with its wait for earlier ones.
     latency: Duration,
+    /// When that write became durable.
+    finished: Monotonic,
     failed: bool,
 }
 
@@ -60,6 +62,7 @@ impl Durability {
             durable: applied,
             sealed_at: Monotonic::default(),
             latency: Duration::ZERO,
+            finished: Monotonic::default(),
             failed: false,
         }
     }
@@ -90,6 +93,11 @@ impl Durability {
     /// When the oldest write that is not durable began.
     pub(super) fn oldest_write(&self) -> Option<Monotonic> {
         self.outstanding.front().map(|write| write.begun)
+    }
+
+    /// Since when the disk has worked on the oldest write, which may have waited for earlier ones.
+    pub(super) fn busy_since(&self) -> Option<Monotonic> {
+        self.oldest_write().map(|begun| begun.max(self.finished))
     }
 
     pub(super) fn latency(&self) -> Duration {
@@ -251,6 +259,7 @@ impl Durability {
         }
         self.planner.durable(number);
         self.latency = self.oldest_write().map_or(self.latency, |begun| now.since(begun));
+        self.finished = now;
         while let Some(write) = self.outstanding.pop_front_if(|write| write.number <= number) {
             self.durable = self.durable.max(write.end);
         }

@@ -37,6 +37,8 @@ pub(super) struct Leader {
     pub(super) stored: Milestone,
     /// Trouble that only this leader has, and since when.
     pub(super) trouble: Option<(Trouble, Monotonic)>,
+    /// Since when it has [`Trouble::CommitStalls`], which ends the lead without a transfer.
+    pub(super) commit_stall: Option<Monotonic>,
     /// How often the wait before a transfer because of trouble has doubled.
     pub(super) doublings: u32,
 }
@@ -80,6 +82,7 @@ impl Leader {
             term_start,
             stored: Milestone { index: LogIndex(0), at: now },
             trouble: None,
+            commit_stall: None,
             doublings: 0,
         };
         shared.begin_cluster_time();

@@ -85,19 +85,19 @@ impl Leader {
         if shared.health.room > Room::Low && shared.apply_lag() < shared.lag_max() {
             self.doublings = 0;
         }
+        // On slow disks, commits stall for a moment with each write. That must not restart the wait for other trouble.
+        self.commit_stall = self.cannot_commit(shared).then(|| self.commit_stall.unwrap_or(now));
+        if self.commit_stall.is_some_and(|since| now.since(since) >= shared.patience(Trouble::CommitStalls)) {
+            // A transfer would wait for the same entries.
+            shared.health.cannot_commit_until = now + shared.settings.election_timeout * REMEMBER_TIMEOUTS;
+            out.push(ConsensusEffect::GivingUp(Trouble::CommitStalls));
+            return false;
+        }
         let found = self.own_trouble(shared);
         self.trouble.take_if(|(known, _)| Some(*known) != found);
         let Some(found) = found else { return true };
         let (trouble, since) = *self.trouble.get_or_insert((found, now));
-        let waited = now.since(since);
-        let patience = shared.patience(trouble);
-        if trouble == Trouble::CommitStalls && waited >= patience {
-            // A transfer would wait for the same entries.
-            shared.health.cannot_commit_until = now + shared.settings.election_timeout * REMEMBER_TIMEOUTS;
-            out.push(ConsensusEffect::GivingUp(trouble));
-            return false;
-        }
-        if self.transfer.is_none() && waited >= patience * (1 << self.doublings) {
+        if self.transfer.is_none() && now.since(since) >= shared.patience(trouble) * (1 << self.doublings) {
             self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
             self.trouble = Some((trouble, now + shared.settings.election_timeout));
             out.push(ConsensusEffect::GivingUp(trouble));
@@ -106,32 +106,40 @@ impl Leader {
         true
     }
 
-    /// The trouble that this leader has, and that another leader would not have.
+    fn is_able(&self, member: MemberId, shared: &Shared) -> bool {
+        self.hears(member, shared) && self.standings.get(&member).is_none_or(|of| of.fitness.is_able)
+    }
+
+    /// Whether no quorum stores the new entries, although one could.
+    fn cannot_commit(&self, shared: &Shared) -> bool {
+        !shared.is_recent(self.stored.at)
+            && quorum::reached(shared.configuration(), |id| self.is_able(id, shared))
+    }
+
+    /// The trouble that this leader has, and that its successor would not have.
     fn own_trouble(&self, shared: &Shared) -> Option<Trouble> {
-        let is_able =
-            |id| self.hears(id, shared) && self.standings.get(&id).is_none_or(|of| of.fitness.is_able);
-        if !shared.is_recent(self.stored.at) && quorum::reached(shared.configuration(), is_able) {
-            return Some(Trouble::CommitStalls);
-        }
         let successor = self.successor(shared).filter(|id| self.hears(*id, shared))?;
         // Even a busy successor is better than a failed write.
         if shared.health.room <= Room::Low && self.room_of(successor, shared) > Room::Low {
             return Some(Trouble::LowDisk);
         }
-        (is_able(successor) && shared.apply_lag() >= shared.lag_max()).then_some(Trouble::ApplyStalls)
+        (self.is_able(successor, shared) && shared.apply_lag() >= shared.lag_max())
+            .then_some(Trouble::ApplyStalls)
     }
 
     /// Whether a write of this member is stalled, and the others have proved that they can do without it: a quorum of
     /// them has quickly stored entries that left well after the stall began. An earlier entry would prove nothing,
-    /// because their disks may have stalled a moment later.
+    /// because their disks may have stalled a moment later. After a stall of all disks, old writes are left
+    /// although this disk works again, so only its present write is compared.
     pub(super) fn others_store_faster(&self, shared: &Shared) -> bool {
         let Some(begun) = shared.durability.oldest_write() else { return false };
         let stall = shared.now.since(begun);
+        let busy = shared.durability.busy_since().map_or(stall, |since| shared.now.since(since));
         let is_faster = |id| {
             self.peers.get(&id).is_some_and(|peer| {
                 peer.matched > shared.durability.durable()
                     && peer.stored.0 >= begun + shared.lag_max()
-                    && peer.delay(shared.now) * (2 * WRITE_SPREAD) < stall
+                    && peer.delay(shared.now) * (2 * WRITE_SPREAD) < busy
             })
         };
         stall > shared.settings.election_timeout && quorum::reached(shared.configuration(), is_faster)
