@@ -9,7 +9,7 @@ mod force;
 mod getting_ready;
 mod inquiry;
 pub(crate) mod join;
-mod outdated;
+pub mod outdated;
 pub mod own_backup;
 mod peers;
 pub mod recover;

@@ -192,7 +192,12 @@ impl DiskGuard {
 
     /// Takes the size from a report of the state half.
     pub const fn resize(&mut self, size: StateSize) {
-        self.arrived[1] += size.kept_bytes.saturating_sub(self.size.kept_bytes);
+        let kept_bytes = size.kept_bytes.saturating_sub(self.size.kept_bytes);
+        self.arrived[1] += kept_bytes;
+        // The entries that wrote these values again were small, so they have not used up the last puts.
+        if let Some(left) = &mut self.last_puts_bytes {
+            *left = left.saturating_sub(kept_bytes);
+        }
         self.size = size;
     }
 
@@ -437,6 +442,14 @@ mod tests {
         let mut guard = measured(shared(600, 230));
         guard.resize(StateSize { kept_bytes: 11 * MIB, ..StateSize::default() });
         assert_eq!(guard.judge(0), Room::Low);
+    }
+
+    #[test]
+    fn values_that_are_written_again_use_up_the_last_puts() {
+        let mut guard = measured(shared(600, 60));
+        assert!(guard.admits_puts(true, || 100));
+        guard.resize(StateSize { kept_bytes: 9 * MIB, ..StateSize::default() });
+        assert!(!guard.admits_puts(true, || 100));
     }
 
     #[test]

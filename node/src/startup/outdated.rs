@@ -5,7 +5,7 @@ use super::applicant;
 use crate::storage::{data_dir::DataDir, durable, error::failed};
 use anyhow::Result;
 use quorate_core::wal::Identity;
-use std::{fs, io};
+use std::{fs, io, path::Path};
 
 /// Has the ids in its first line, so that it applies neither to a new member nor after a recovery.
 const NAME: &str = "member/outdated";
@@ -26,8 +26,11 @@ pub(super) fn ending(directory: &DataDir, identity: Identity, auto_join: bool) -
 }
 
 /// The reason why this data must not run as its member, if an earlier start has found one.
-pub(super) fn reason(directory: &DataDir, identity: &Identity) -> Result<Option<String>> {
-    let path = directory.root().join(NAME);
+///
+/// # Errors
+/// The file cannot be read.
+pub fn reason(root: &Path, identity: &Identity) -> Result<Option<String>> {
+    let path = root.join(NAME);
     let text = match fs::read_to_string(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(failed("read", &path))?,

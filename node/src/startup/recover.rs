@@ -170,7 +170,7 @@ impl<'a> Inspected<'a> {
         let view = self.found.machine.as_ref().map(Machine::view);
         let is_removed = view.as_ref().is_some_and(|view| view.removed().contains(&identity.member));
         let is_imported = view.is_some_and(|view| view.import_check().is_some());
-        let outdated = outdated::reason(self.directory, &identity)?;
+        let outdated = outdated::reason(self.directory.root(), &identity)?;
         Ok(if is_removed || outdated.is_none() && applicant::has_left_as(identity.member) {
             Data::Removed
         } else if !log.holds_only_bootstrap() || is_imported || outdated.is_some() {

@@ -153,7 +153,7 @@ fn continue_alone(
             "continuing as a new cluster of one (--force-new-cluster): never start the other members with their old \
              data again"
         );
-    } else if let Some(reason) = outdated::reason(directory, &recovered.identity)? {
+    } else if let Some(reason) = outdated::reason(directory.root(), &recovered.identity)? {
         bail!(reason);
     }
     Ok(recovered)

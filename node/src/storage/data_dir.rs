@@ -414,9 +414,9 @@ fn lock(root: &Path) -> Result<Flock<fs::File>> {
     let file = fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
     let locked = Flock::lock(file.map_err(failed("open", &path))?, FlockArg::LockExclusiveNonblock);
     let mut lock = locked.map_err(|(_, errno)| not_locked(root, &path, errno))?;
-    // The process id only helps the operator. The kernel holds the lock.
+    // The process id only helps the operator, so a full disk may reject it. The kernel holds the lock.
     let text = format!("{}\n", std::process::id());
-    lock.set_len(0).and_then(|()| lock.write_all(text.as_bytes())).map_err(failed("write", &path))?;
+    let _ = lock.set_len(0).and_then(|()| lock.write_all(text.as_bytes()));
     Ok(lock)
 }
 

@@ -1,5 +1,5 @@
 //! Changes of several files. Each is a [`Plan`] of renames, which is saved in `member/moves` before the first one.
-//! Whoever opens the data directory next finishes it, so nobody reads a mixture of old and new files.
+//! The next process that opens the data directory finishes it, so nobody reads a mixture of old and new files.
 
 #[cfg(test)]
 mod tests;

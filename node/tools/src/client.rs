@@ -23,12 +23,12 @@ use quorate_node::{
     net::srv,
 };
 use quorate_web::proto::etcdserverpb::{
-    StatusRequest, StatusResponse, maintenance_client::MaintenanceClient,
+    RangeRequest, RangeResponse, StatusRequest, StatusResponse, maintenance_client::MaintenanceClient,
 };
 use requests::only;
 use std::{cell::Cell, ops::Deref, rc::Rc, time::Duration};
 use tokio::time::timeout;
-use tonic::Status;
+use tonic::{Code, Status};
 
 const DAY_S: u64 = 86_400;
 
@@ -243,8 +243,19 @@ impl Client {
 /// The newest revision, which includes all acknowledged writes, because the read needs a quorum. Afterwards,
 /// this member has applied them.
 pub async fn newest_revision(member: Channel) -> Result<i64, Status> {
-    let read = reader(member).range(only("\0")).await?.into_inner();
-    Ok(read.header.unwrap_or_default().revision)
+    Ok(read_despite_alarm(member, only("\0")).await?.header.unwrap_or_default().revision)
+}
+
+/// A linearizable read for tools that must also examine a cluster that has gone back in time. A member of such a
+/// cluster refuses only after it has caught up with its leader, so its own state is as new as the cluster has any.
+pub async fn read_despite_alarm(member: Channel, request: RangeRequest) -> Result<RangeResponse, Status> {
+    let read = match reader(member.clone()).range(request.clone()).await {
+        Err(status) if status.code() == Code::DataLoss => {
+            reader(member).range(RangeRequest { serializable: true, ..request }).await
+        }
+        read => read,
+    };
+    Ok(read?.into_inner())
 }
 
 /// The member responds from its own state, even without a leader.

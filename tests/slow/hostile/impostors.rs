@@ -124,6 +124,9 @@ async fn a_member_with_an_old_copy_of_its_data_is_rejected_at_every_start() -> R
         old.start_failing(&["runs on an old copy of its data directory", "`quorate member remove"]).await?;
         // The directory remembers the verdict. Without that, the next start depends on the others again.
         old.start_failing(&["If this is now the newest data"]).await?;
+        let directory = old.option("--data-dir").context("no directory")?;
+        let checked = programs::run_quorate(&["check", directory]).expect_err("an old copy is no survivor");
+        assert_contains(&checked.to_string(), &["runs on an old copy"]);
         std::fs::remove_file(format!(
             "{}/member/outdated",
             old.option("--data-dir").context("no directory")?

@@ -29,7 +29,8 @@ impl Dismissal {
             format!(
                 "member {member} runs on an old copy of its data directory: {evidence}. Restore the newest data \
                  directory, or run `quorate member remove {member}` and `quorate member add` (not with --auto-join), and start the \
-                 member with an empty data directory (and an empty --wal-dir)"
+                 member with an empty data directory (and an empty --wal-dir). If most members say this, keep all \
+                 data, and run `quorate recover` on a member that does not"
             )
         };
         match self {

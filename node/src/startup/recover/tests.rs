@@ -616,7 +616,9 @@ fn a_log_without_its_beginning_is_rejected_and_unchanged() {
 fn a_start_without_an_intact_log_of_its_own_changes_no_file() {
     type Harm = fn(&DataDir);
     let harms: [Harm; 3] = [
-        |directory| flip(&only_segment(directory), 20_000),
+        |directory| {
+            fs::File::options().write(true).open(only_segment(directory)).unwrap().set_len(9_000).unwrap()
+        },
         |directory| fs::remove_file(only_segment(directory)).unwrap(),
         |directory| owner::record(directory.root(), MemberId(9)).unwrap(),
     ];

@@ -11,7 +11,7 @@ use super::{
     store::{Origin, Store, Tip, Writer, damage_of},
 };
 use crate::{
-    client::{ANSWER_LIMIT, Channel, member_status, reader, requests::every_key},
+    client::{ANSWER_LIMIT, Channel, member_status, read_despite_alarm, requests::every_key},
     output::report,
 };
 use anyhow::{Result, ensure};
@@ -347,10 +347,10 @@ impl Backup<'_> {
                 limit: COMPARED_KEYS,
                 ..every_key()
             };
-            let found = self
-                .ask(member, READ_LIMIT, async |member| reader(member).range(request.clone()).await)
+            let mut found = self
+                .ask(member, READ_LIMIT, async |member| read_despite_alarm(member, request.clone()).await)
                 .await?;
-            keys.append(&mut found.into_inner().kvs);
+            keys.append(&mut found.kvs);
         }
         let Some(&snapshot) = history.snapshots.last().filter(|_| has_only_id || !keys.is_empty()) else {
             return Ok(None);

@@ -4,7 +4,7 @@
 use super::recorder::digest;
 use crate::{
     client::{
-        ANSWER_LIMIT, Channel, Client, leases, member_status, reader,
+        ANSWER_LIMIT, Channel, Client, leases, member_status, newest_revision, read_despite_alarm,
         requests::{every_key, only},
         watch::rows_by_revision,
     },
@@ -86,7 +86,7 @@ pub async fn require_one(client: &Client) -> Result<()> {
 
 /// Also returns the revision with all acknowledged writes. Afterwards, this member has applied them.
 pub async fn identify(member: Channel) -> Result<(Identity, Revision), Status> {
-    let header = reader(member.clone()).range(only("\0")).await?.into_inner().header.unwrap_or_default();
+    let header = read_despite_alarm(member.clone(), only("\0")).await?.header.unwrap_or_default();
     let (lineage, is_etcd) = match head(member).await {
         Err(status) if status.code() == Code::Unimplemented => {
             (Lineage { id: Some(LineageId(header.cluster_id)), ..Lineage::default() }, true)
@@ -111,7 +111,7 @@ pub async fn is_encrypted(member: Channel) -> Result<bool, Status> {
 
 /// A number that rises with each acknowledged change of users, roles or v2 keys. etcd has none.
 pub async fn unversioned_changes(member: Channel) -> Result<u64, Status> {
-    reader(member.clone()).range(only("\0")).await?;
+    newest_revision(member.clone()).await?;
     Ok(head(member).await?.changes)
 }
 
@@ -210,7 +210,7 @@ impl Watch {
 
 /// Whether the member has all changes after a revision.
 pub async fn has_history(member: Channel, after: Revision) -> Result<bool, Status> {
-    match reader(member).range(RangeRequest { revision: after.0, ..only("\0") }).await {
+    match read_despite_alarm(member, RangeRequest { revision: after.0, ..only("\0") }).await {
         Err(status) if status.code() == Code::OutOfRange => Ok(false),
         read => read.map(|_| true),
     }

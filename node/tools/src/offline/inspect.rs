@@ -20,7 +20,10 @@ use quorate_core::{
 };
 use quorate_node::{
     import::etcd_data::MemberReport,
-    startup::recover::{Found, LogError, Phases},
+    startup::{
+        outdated,
+        recover::{Found, LogError, Phases},
+    },
     storage::{
         aside::Reason,
         data_dir::{DataDir, KEY},
@@ -115,10 +118,12 @@ fn read(source: &Source<'_>, directory: &DataDir, progress: Progress<'_>, report
         let text = "no needed value is affected, and the member replaces the file when it finds the damage";
         report.find(Severity::Repairable, format!("{}: {text}", damaged_files.join(", ")));
     }
-    if let Some(own) = own
-        && let Some(conflict) = owner::conflict(source.root, own)?
+    // An old copy may have reached a later term than the newest data, so `recover` must not take it for a survivor.
+    if let Some(Recovered { identity, .. }) = log
+        && let Some(refusal) =
+            owner::conflict(source.root, identity.member)?.or(outdated::reason(source.root, identity)?)
     {
-        report.find(Severity::Fatal, conflict);
+        report.find(Severity::Fatal, refusal);
         report.is_usable = false;
         report.needs_state = false;
     }
