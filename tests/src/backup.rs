@@ -99,6 +99,7 @@ impl Backup {
     pub fn start(&mut self, source: &Client, flags: &[&str]) -> Result<()> {
         let mut command = self.quorate()?;
         command.args(["--endpoints", &source.address, "--patience=5", "backup", "--to", &self.directory]);
+        command.env("XDG_STATE_HOME", format!("{}.state", self.directory));
         command.arg(format!("--metrics-file={}.prom", self.directory));
         command.arg(self.key_flag.as_deref().unwrap_or("--unencrypted"));
         self.process = Process::spawn(command.arg("--sync-interval=100ms").args(flags))?;

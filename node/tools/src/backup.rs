@@ -32,6 +32,7 @@ mod stored_snapshot;
 mod tests;
 mod upkeep;
 mod verification;
+mod volume;
 
 use crate::{
     client::{Channel, Client},
@@ -147,6 +148,8 @@ struct Backup<'a> {
     client: &'a Client,
     options: &'a Options,
     store: Arc<Store>,
+    /// `None` for a bucket, for the child of a member, and once the note is written.
+    note: Cell<Option<volume::Note>>,
     progress: RefCell<Progress>,
     /// The folder of the running session, once it has a snapshot.
     folder: Cell<Option<Folder>>,
@@ -166,7 +169,8 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         .clone()
         .unwrap_or_else(|| if is_bucket { std::env::temp_dir() } else { options.to.clone() });
     let store = Store::open(&options.to, options.encryption_key_file.as_deref(), &work_dir)?;
-    if options.had_backup {
+    let note = (!is_bucket && !options.for_member).then(|| volume::Note::of(&options.to)).transpose()?;
+    if options.had_backup || note.as_ref().is_some_and(volume::Note::expects_backup) {
         store.place.expect_backup();
     }
     let histories = store.histories()?;
@@ -193,11 +197,15 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         client,
         options: &options,
         store,
+        note: Cell::new(note),
         progress: RefCell::default(),
         folder: Cell::new(None),
         has_skipped: Cell::new(false),
         is_stopping: Cell::new(false),
     };
+    if !histories.is_empty() {
+        backup.note_volume();
+    }
     let outcome =
         if options.once { Box::pin(backup.save_once()).await } else { Box::pin(backup.run()).await };
     if let Err(error) = &outcome {
@@ -328,6 +336,13 @@ impl Backup<'_> {
         async move {
             started.context("cannot start a thread; check the limit of processes (ulimit -u)")?;
             result.await?
+        }
+    }
+
+    /// The directory has a backup now. A backup without the note is better than none.
+    fn note_volume(&self) {
+        if let Some(Err(error)) = self.note.take().map(|note| note.write()) {
+            report(format_args!("{error:#}"));
         }
     }
 

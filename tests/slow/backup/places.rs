@@ -4,7 +4,7 @@ pub(super) mod bucket;
 
 use bucket::{Bucket, URL};
 use harness::{
-    backup::{Backup, wait_saved_by, wipe},
+    backup::{Backup, NO_VERIFICATION, wait_saved_by, wipe},
     files,
     prelude::*,
     random::Random,
@@ -61,6 +61,48 @@ async fn no_backup_begins_on_a_bare_mount_point() -> Result<()> {
             file.display()
         );
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_command_remembers_its_volume_until_the_directory_is_deleted() -> Result<()> {
+    let cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+    let (mount, volume) = (cluster.path("mount"), cluster.path("volume"));
+    let command = |to: &str, state: &str| {
+        let mut command = Command::new(programs::quorate()?);
+        command.args([
+            "--endpoints",
+            &cluster.address,
+            "backup",
+            "--unencrypted",
+            NO_VERIFICATION,
+            "--to",
+            to,
+        ]);
+        command.env("XDG_STATE_HOME", state);
+        anyhow::Ok(command)
+    };
+    let state = cluster.path("state");
+    let once = |to: &str| programs::output(command(to, &state)?.arg("--once"));
+    for to in [mount.clone(), format!("{mount}/backup")] {
+        let mut first = Process::spawn(&mut command(&to, &state)?)?;
+        first.wait_logged(&["saved a snapshot"]).await?;
+        first.kill()?;
+        fs::rename(&mount, &volume)?;
+        fs::create_dir(&mount)?;
+        Process::spawn(&mut command(&to, &state)?)?.wait_failure(&["mount its volume"]).await?;
+        assert_contains(&once(&format!("{to}/")).expect_err("no volume").to_string(), &["mount its volume"]);
+        assert_eq!(fs::read_dir(&mount)?.count(), 0);
+
+        fs::create_dir_all(&to)?;
+        fs::write(format!("{to}/quorate-begin"), "")?;
+        once(&to)?;
+        fs::remove_dir_all(&to)?;
+        once(&to)?;
+        [&mount, &volume].into_iter().try_for_each(fs::remove_dir_all)?;
+    }
+    let mut forgetful = Process::spawn(command(&mount, "/dev/null")?.arg("--once"))?;
+    assert_contains(&forgetful.wait_success().await?, &["set XDG_STATE_HOME", "saved revision"]);
     Ok(())
 }
 

@@ -2,7 +2,12 @@
 //! restore point, so members with different data reject each other.
 
 use super::{
-    history::History, moment::Moment, place::Place, recorder::IDLE_SPAN_MS, selection, source::Source,
+    history::History,
+    moment::Moment,
+    place::Place,
+    recorder::IDLE_SPAN_MS,
+    selection::{Need, select},
+    source::Source,
     store::Store,
 };
 use crate::new_member;
@@ -114,7 +119,7 @@ fn open_backup(request: &Request<'_>) -> Result<(Source, Vec<Branch>)> {
     );
     let moment = at.map_or(Ok(Moment::Newest), Moment::parse).context("--restore-at is invalid")?;
     let (store, histories) = list(request, request.location)?;
-    let source = selection::select(&store, &histories, moment, owner);
+    let source = select(Need::Everything, &store, &histories, moment, owner);
     let source = source.map_err(|error| anyhow!(format!("{error:#}").replace("--at ", "--restore-at ")))?;
     // A backup in an earlier format has none.
     let history = histories.iter().rfind(|history| Some(history.folder.lineage) == source.branch.lineage.id);
@@ -131,8 +136,9 @@ fn open_backup(request: &Request<'_>) -> Result<(Source, Vec<Branch>)> {
     }
     if !settings.restore_without_login && request.running.is_none() && !source.state.auth().is_enabled() {
         const REMEDY: &str = "add --users-file, or --restore-without-login to serve all clients";
-        let newest = at
-            .map(|_| selection::select(&store, history.map_or(&[], slice::from_ref), Moment::Newest, owner));
+        let newest = at.map(|_| {
+            select(Need::Everything, &store, history.map_or(&[], slice::from_ref), Moment::Newest, owner)
+        });
         let newest =
             newest.transpose().with_context(|| format!("cannot check for a later login ({REMEDY})"))?;
         let newest = newest.as_ref().unwrap_or(&source);

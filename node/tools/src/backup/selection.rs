@@ -29,16 +29,6 @@ struct Content {
     run: Option<u64>,
 }
 
-/// Opens a moment of a place. `owner` is that of a member that restores by itself.
-pub fn select(
-    store: &Arc<Store>,
-    histories: &[History],
-    moment: Moment,
-    owner: Option<Owner>,
-) -> Result<Source> {
-    select_for(Need::Everything, store, histories, moment, owner)
-}
-
 /// The part of a moment that the caller reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Need {
@@ -47,8 +37,9 @@ pub enum Need {
     Keys,
 }
 
-/// As [`select`]. A moment is ambiguous only if its versions differ in what the caller needs.
-pub fn select_for(
+/// Opens a moment of a place. It is ambiguous only if its versions differ in what the caller needs. `owner` is that of
+/// a member that restores by itself.
+pub fn select(
     need: Need,
     store: &Arc<Store>,
     histories: &[History],

@@ -85,6 +85,7 @@ impl Session<'_> {
             complete(store, &writer, snapshot, &body)
         });
         let snapshot = saved.await?;
+        self.backup.note_volume();
         self.recorder.borrow_mut().add_snapshot(&snapshot.base);
         self.snapshot.set(Some(snapshot));
         self.backup.folder.set(Some(self.writer.folder));

@@ -241,13 +241,7 @@ impl Source {
         if Place::is_at(location) {
             let store = Store::open(location, key_file, work_dir)?;
             // The default flags describe many clusters, so they must not choose among branches.
-            return selection::select_for(
-                need,
-                &store,
-                &store.histories()?,
-                at.unwrap_or(Moment::Newest),
-                None,
-            );
+            return selection::select(need, &store, &store.histories()?, at.unwrap_or(Moment::Newest), None);
         }
         ensure!(
             at.is_none(),

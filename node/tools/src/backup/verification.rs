@@ -7,7 +7,7 @@ use super::{
     moment::Moment,
     name::{Folder, Name},
     say,
-    selection::select,
+    selection::{Need, select},
     source::Source,
 };
 use crate::client::Channel;
@@ -95,8 +95,8 @@ impl Backup<'_> {
         self.publish();
         let tried = self.with_store(move |store| {
             // An older snapshot must not hide damage of this one.
-            let source =
-                select(store, &[History { snapshots: vec![snapshot], ..history }], Moment::Newest, None)?;
+            let newest = History { snapshots: vec![snapshot], ..history };
+            let source = select(Need::Everything, store, &[newest], Moment::Newest, None)?;
             // With a fixed name, the next trial deletes the files that a crash has left.
             let name = format!("quorate-trial-{:x}", xxh3_64(store.location.as_bytes()));
             let unfinished = Unfinished::within(&store.work_dir, None, &name);
