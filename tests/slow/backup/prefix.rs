@@ -49,6 +49,11 @@ async fn a_deleted_prefix_returns_without_harm_to_newer_values() -> Result<()> {
 
     assert_contains(&restore(&snapshot, &["--write", "--overwrite"])?, &["1 replaced"]);
     assert_eq!(root.value("team/1").await?, "saved");
+    let mut database = std::fs::read(&snapshot)?;
+    database.truncate(database.len() - 32);
+    std::fs::write(&snapshot, database)?;
+    assert_contains(&restore(&snapshot, &[]).expect_err("no digest").to_string(), &["--skip-hash-check"]);
+    assert_contains(&restore(&snapshot, &["--skip-hash-check"])?, &["70 equal"]);
     let too_early = restore(&backup.directory, &["--at=1"]).expect_err("the prefix was empty");
     assert_contains(&too_early.to_string(), &["no key begins with"]);
     Ok(())

@@ -59,6 +59,9 @@ pub struct Options {
     /// Also replace the keys that have another value now
     #[arg(long)]
     overwrite: bool,
+    /// Accept a file without a digest, such as a copy of etcd's member/snap/db
+    #[arg(long)]
+    skip_hash_check: bool,
     /// File with the master keys, if the backup is encrypted
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
@@ -117,12 +120,13 @@ struct Restore<'a> {
 pub async fn run(client: &Client, options: &Options) -> Result<()> {
     let prefix = options.prefix.clone().into_vec();
     let (location, at, key_file) = (options.file.clone(), options.at, options.encryption_key_file.clone());
+    let skips_hash = options.skip_hash_check;
     let (planned, plan) = oneshot::channel();
     let (sender, mut batches) = mpsc::channel(1);
     report(format_args!("reading {}", location.display()));
     let reading = tokio::task::spawn_blocking(move || {
         let source =
-            Source::open(Need::Keys, &location, at, key_file.as_deref(), &std::env::temp_dir(), false)?;
+            Source::open(Need::Keys, &location, at, key_file.as_deref(), &std::env::temp_dir(), skips_hash)?;
         read(&source, &prefix, planned, &sender)
     });
     let Ok(Plan { moment, keys, leased }) = plan.await else { return reading.await? };
