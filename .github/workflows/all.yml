@@ -67,6 +67,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # Tests build the programs of earlier commits.
+          fetch-depth: 0
       - uses: ./.github/actions/tools
       - uses: mamba-org/setup-micromamba@v2
       - uses: actions/download-artifact@v4

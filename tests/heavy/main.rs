@@ -2,6 +2,7 @@
 //! need the machine for themselves, or test only etcd. They need the same programs as `external`.
 
 mod check_perf;
+mod earlier_programs;
 mod examples;
 mod kubernetes;
 mod rust_client;

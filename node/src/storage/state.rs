@@ -30,6 +30,7 @@ mod writer;
 pub(crate) use backlog::HELD_WRITE_BYTES;
 pub use backlog::unpersisted_bytes;
 pub(crate) use defragmentation::{Defragmented, Unfinished};
+pub(super) use mark::has_version as has_mark_of_version;
 pub use mark::is_damaged as has_damaged_mark;
 pub use metrics::StoreMetrics;
 pub(crate) use persister::Persister;

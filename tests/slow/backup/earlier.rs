@@ -1,15 +1,13 @@
 //! The backups of builds before the first release.
 //!
-//! `tests/fixtures/earlier-backups.tar.xz` has one history in four forms. A script wrote them after the sources of the
-//! commits 7cbc5f71 (`first`) and 15e51e4f (the others), around a snapshot of revision 2 with `k` = `2`. Revisions 3 and 4
-//! write their numbers to `k`, a second apart. Revision 5 writes `leased` with the lease 7 of 9,000 s. A crash has cut
-//! the record of revision 6.
+//! `tests/fixtures/earlier-backups.tar.xz` has one history in four forms. The program of the commit 7cbc5f71 wrote `first`,
+//! and a script wrote the others after the sources of 15e51e4f. The snapshot has revision 2 with `k` = `2`. Revisions 3
+//! and 4 write their numbers to `k`, and `FORM.time` has a time between them. Revision 5 writes `leased` with the lease 7
+//! of 9,000 s. The record of revision 6 is cut, as after a crash.
 
 use super::places::bucket::{Bucket, URL};
 use harness::{backup::restore_command, files, history::sealed_log::MASTER_KEY_LINE, prelude::*};
 use std::{fs, path::Path, process::Command};
-
-const TIME_OF_REVISION_3: &str = "2027-01-01T00:00:01.500Z";
 
 fn unpack(cluster: &Cluster) -> Result<()> {
     let archive = programs::workspace().join("tests/fixtures/earlier-backups.tar.xz");
@@ -31,7 +29,8 @@ async fn each_earlier_format_restores_its_moments() -> Result<()> {
     for form in ["first", "second", "encrypted", "bucket"] {
         let source = if form == "bucket" { URL.into() } else { cluster.path(form) };
         let before = files::fingerprint(Path::new(&cluster.path(form)))?;
-        for (at, value) in [(None, "4"), (Some("2"), "2"), (Some(TIME_OF_REVISION_3), "3")] {
+        let time = fs::read_to_string(cluster.path(&format!("{form}.time")))?;
+        for (at, value) in [(None, "4"), (Some("2"), "2"), (Some(time.as_str()), "3")] {
             let mut member = cluster.new_member(&format!("{form}-{value}"))?;
             member.set("--encryption-key-file", &keys);
             member.environment.extend(bucket.variables.clone());
@@ -82,9 +81,30 @@ async fn an_early_data_directory_gets_the_steps_of_its_migration() -> Result<()>
     fs::create_dir_all(&member.data_dir)?;
     let archive = programs::workspace().join("tests/fixtures/earlier-data.tar.xz");
     programs::output(Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(&member.data_dir))?;
-    let before = files::fingerprint(&member.data_dir.join("member/state"))?;
-    member.start_failing(&["start the earlier program", "quorate snapshot restore"]).await?;
-    assert!(!member.log_text()?.contains("check the disk"));
-    assert_eq!(files::fingerprint(&member.data_dir.join("member/state"))?, before);
+    let (state, directory) = (member.data_dir.join("member/state"), member.data_dir.display().to_string());
+    let (steps, saved) =
+        (["start the earlier program", "quorate snapshot restore"], format!("{directory}.db"));
+    for is_young in [false, true] {
+        if is_young {
+            // A member that has synced its state only once has no mark in the first slot.
+            let mut marks = fs::read(state.join("synced"))?;
+            marks[..4096].fill(0);
+            fs::write(state.join("synced"), marks)?;
+        }
+        let before = files::fingerprint(&state)?;
+        let mut errors = vec![member.start_failing(&steps).await?];
+        for command in [
+            &["check", &directory][..],
+            &["snapshot", "save", &saved, "--data-dir", &directory],
+            &["migrate", "--back", &directory, "--etcd-version=3.7"],
+        ] {
+            errors.push(programs::run_quorate(command).expect_err("an early format").to_string());
+        }
+        for error in errors {
+            assert_contains(&error, &steps);
+            assert!(!error.contains("check the disk"), "{error}");
+        }
+        assert_eq!(files::fingerprint(&state)?, before);
+    }
     Ok(())
 }

@@ -87,6 +87,14 @@ impl MarkFile {
     }
 }
 
+/// Whether one of the two marks is intact and has this version. The first slot is empty until the second sync.
+pub fn has_version(store: &Path, version: u8) -> bool {
+    let bytes = fs::read(store.join(NAME)).unwrap_or_default();
+    bytes
+        .chunks(SLOT_BYTES as usize)
+        .any(|slot| codec::split(slot, slot.len()).is_ok_and(|frame| frame.0 == version))
+}
+
 /// Whether one of the two marks is damaged. The next sync replaces it.
 ///
 /// # Errors
