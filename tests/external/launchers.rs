@@ -1,7 +1,11 @@
 //! The steps of other people's launchers that depend on etcd's files, log lines and output. The launchers
 //! themselves do not run here. `deployments` has their flags and restores.
 
-use harness::{backup::restore, fixture::REMOVED, prelude::*};
+use harness::{
+    backup::{restore, wait_saved_by},
+    fixture::REMOVED,
+    prelude::*,
+};
 use std::{fs, process::Command};
 
 /// At each restart, Bitnami's script starts the member and waits without a limit for one of these phrases.
@@ -51,10 +55,16 @@ async fn a_member_joins_as_with_kubespray_and_restarts_as_with_openshift_and_k0s
     Ok(())
 }
 
-/// Before an upgrade, kubeadm copies the directory of the running member.
+/// Before an upgrade, kubeadm copies the directory of the running member. This is its own code for the copy.
 #[tokio::test]
 async fn the_keys_are_saved_from_a_copy_of_a_running_member() -> Result<()> {
-    let cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+    let kubeadm = programs::go_build("kubernetes/kube-apiserver", "./kubeadm-copy", "kubeadm-copy")?;
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &[])?;
+    let (data, backup) = (cluster.path("m1"), cluster.path("backup"));
+    let copy_to = |copy: &str| programs::output(Command::new(&kubeadm).args([&data, copy])).map(drop);
+    cluster.members[0].set("--backup-to", &backup);
+    cluster.start_all().await?;
+    wait_saved_by(&cluster).await?;
     let client = cluster.reconnected();
     cluster.set("old", "1").await?;
     let load = Load::start(Pace::Clients(4, Duration::from_millis(2)), async move |_, number| {
@@ -63,10 +73,10 @@ async fn the_keys_are_saved_from_a_copy_of_a_running_member() -> Result<()> {
     for round in 0..sized(2, 24) {
         load.progress(500).await?;
         let (copy, snapshot) = (cluster.path(&format!("copy-{round}")), cluster.path("snapshot"));
-        // `cp` fails if a file vanishes, and kubeadm then stops the upgrade.
+        // The copy fails if a file vanishes, and kubeadm then tries again.
         eventually("the copy succeeds", async || {
             let _ = fs::remove_dir_all(&copy);
-            programs::output(Command::new("cp").args(["-r", &cluster.path("m1"), &copy])).map(drop)
+            copy_to(&copy)
         })
         .await?;
         programs::run_quorate(&["snapshot", "save", &snapshot, "--data-dir", &copy])?;
@@ -83,5 +93,8 @@ async fn the_keys_are_saved_from_a_copy_of_a_running_member() -> Result<()> {
             "round {round}"
         );
     }
-    Ok(())
+    load.stop().await?;
+    cluster.members[0].stop().await?;
+    programs::run_quorate(&["migrate", "--back", &data, "--etcd-version=3.7"])?;
+    copy_to(&cluster.path("copy-of-etcd"))
 }
