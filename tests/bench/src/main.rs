@@ -14,6 +14,7 @@ mod manual;
 mod never_stops;
 mod page;
 mod report;
+mod restore_prefix;
 mod secure;
 mod speed;
 mod switch;
@@ -121,6 +122,8 @@ enum Other {
     Console,
     /// Measure the pause of a switch from etcd with 1 GB, with and without a shadow, and of the way back.
     Switch,
+    /// Restore 10,000 keys from a backup of 1 GB. Fails if that takes more than a minute or 512 MiB.
+    RestorePrefix(restore_prefix::Options),
     /// Run the same Python program against ZooKeeper and Quorate. Needs Java, Python and Debian's packages.
     Zookeeper,
 }
@@ -198,6 +201,7 @@ async fn main() -> Result<()> {
         Some(Other::Fairness(options)) => fairness::run(options).await,
         Some(Other::Console) => console::run().await,
         Some(Other::Switch) => switch::run().await,
+        Some(Other::RestorePrefix(options)) => restore_prefix::run(options).await,
         Some(Other::Zookeeper) => zookeeper::run().await,
     }
 }

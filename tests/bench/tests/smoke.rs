@@ -22,3 +22,11 @@ fn every_row_of_the_benchmark_works() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn the_row_that_restores_a_prefix_works() -> Result<()> {
+    let mut bench = std::process::Command::new(env!("CARGO_BIN_EXE_bench"));
+    bench.env("QUORATE", programs::quorate()?).args(["restore-prefix", "--smoke"]);
+    assert_contains(&programs::output(&mut bench)?, &["of 1,000 keys", "time of the command"]);
+    Ok(())
+}
