@@ -122,7 +122,7 @@ pub fn command() -> clap::Command {
 #[must_use]
 pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
     if arguments.first()? == guard::NAME {
-        return Some(guard::run());
+        return Some(guard::run(arguments.get(1)?));
     }
     let has_name = Path::new(arguments.first()?).ends_with("etcdctl");
     let words = commands_first(&Program::command(), arguments, has_name);

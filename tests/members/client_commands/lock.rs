@@ -4,7 +4,7 @@ use super::shell::{Shell, TTL_S, start, total, wait_for_keys, wait_for_watches};
 use futures::future::try_join_all;
 use harness::{prelude::*, wait::assert_within};
 use nix::sys::signal::Signal;
-use std::{cell::Cell, fs};
+use std::{cell::Cell, fs, os::unix::process::CommandExt as _, process::Command};
 
 /// Records the start and the end of a hold in the file `ledger`.
 const HOLD: &str = "lock ledger -- sh -c 'echo in $QUORATE_FENCING_TOKEN; sleep 0.02; \
@@ -125,6 +125,17 @@ async fn all_processes_of_a_command_end_with_a_killed_holder() -> Result<()> {
     holder.signal(Signal::SIGKILL)?;
     wait_gone(child).await?;
     wait_gone(detached).await
+}
+
+#[tokio::test]
+async fn a_command_ends_with_a_holder_that_is_killed_just_as_the_command_starts() -> Result<()> {
+    let (_cluster, shell) = start(1).await?;
+    fs::write(shell.folder.join("job"), "echo $QUORATE_GUARD; echo $$; exec sleep 300")?;
+    let mut holder = shell.spawn("lock ledger --ttl 600 -- sh job")?;
+    let (mark, job) = (holder.next_line().await?.unwrap_or_default(), holder.next_line().await?);
+    // No test can hit that moment. This second guard is in the same state: its input ends before it has named a process.
+    programs::output(Command::new(programs::quorate()?).arg0("job-guard").arg(mark))?;
+    wait_gone(job).await
 }
 
 #[tokio::test]

@@ -116,9 +116,9 @@ pub async fn run(job: Job<'_>, signals: &mut Signals, lost: impl Future<Output =
             _ = signals.next() => End::Exited(0),
         });
     };
-    let mut guard = job.session.map(Guard::start).transpose()?;
     let mut command = Command::new(program);
     command.args(arguments).envs(job.environment.iter().copied()).stdin(job.input);
+    let mut guard = job.session.map(|session| Guard::start(session, &mut command)).transpose()?;
     // The child gets its own process group, so that all its processes can be stopped. But if there is a
     // terminal, the child must stay in the group that can use the terminal.
     let has_group = File::open("/dev/tty").is_err();

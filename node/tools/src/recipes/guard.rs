@@ -1,13 +1,18 @@
 //! A second process that kills a job if its wrapper cannot: because the wrapper was killed, or is paused.
 //!
-//! The wrapper writes lines to the guard: `PID HAS_GROUP DEADLINE`. The guard kills the job at the end of its input, or
-//! when the last deadline has passed. `PR_SET_PDEATHSIG` would reach only the first process of the job, and miss a pause.
+//! The wrapper writes lines to the guard: `DEADLINE`, and once the job runs `DEADLINE PID HAS_GROUP`. The guard kills the job
+//! at the end of its input, or when the last deadline has passed. `PR_SET_PDEATHSIG` would reach only the first process of
+//! the job, and miss a pause.
+//!
+//! The wrapper can die between the start of the job and its next line. So the job also has a mark in its environment, which
+//! is the argument of the guard.
 
-use super::processes::{Process, Processes};
+use super::processes::{Process, Processes, with_variable};
 use anyhow::{Context as _, Result};
 use nix::time::{ClockId, clock_gettime};
 use quorate_client::Session;
 use std::{
+    ffi::OsStr,
     io::{self, PipeWriter, Write as _},
     process::{ExitCode, Stdio},
     sync::mpsc,
@@ -20,6 +25,11 @@ use tokio::{
 
 /// The guard is this program under another name, so that `pkill quorate` does not kill both processes.
 pub const NAME: &str = "job-guard";
+/// The variable with the mark.
+const MARK: &str = "QUORATE_GUARD";
+/// A process shows its environment only once its program is loaded, so the search for the mark is repeated.
+const SEARCHES: usize = 20;
+const SEARCH_PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Guard<'a> {
     process: Child,
@@ -31,19 +41,30 @@ pub struct Guard<'a> {
 }
 
 impl<'a> Guard<'a> {
-    pub fn start(session: &'a Session) -> Result<Self> {
+    /// Must be called before `job` is spawned.
+    pub fn start(session: &'a Session, job: &mut Command) -> Result<Self> {
+        let mark = format!("{}-{}", std::process::id(), monotonic().as_nanos());
+        job.env(MARK, &mark);
         let (input, orders) = io::pipe()?;
         // This path works even after an upgrade has replaced the file.
         let mut command = Command::new("/proc/self/exe");
         // In a group of its own, it survives a signal to the group of the wrapper.
-        command.arg0(NAME).process_group(0).stdin(input).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+            .arg0(NAME)
+            .arg(mark)
+            .process_group(0)
+            .stdin(input)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
         let process =
             command.spawn().context("cannot start the process that guards the job; is /proc mounted?")?;
-        Ok(Self { process, orders, session, job: None, told: None })
+        let mut guard = Self { process, orders, session, job: None, told: None };
+        guard.tell();
+        Ok(guard)
     }
 
     pub fn watch(&mut self, job: Processes) {
-        self.job = Some(job);
+        (self.job, self.told) = (Some(job), None);
         self.tell();
     }
 
@@ -61,14 +82,17 @@ impl<'a> Guard<'a> {
 
     fn tell(&mut self) {
         let deadline = self.session.deadline();
-        let Some(Processes { first, has_group }) = self.job.filter(|_| self.told != Some(deadline)) else {
+        if self.told.replace(deadline) == Some(deadline) {
             return;
-        };
-        self.told = Some(deadline);
+        }
+        let job = self
+            .job
+            .map(|Processes { first, has_group }| format!(" {first} {has_group}"))
+            .unwrap_or_default();
         // In this order, a pause between the two readings makes the deadline earlier, not later.
         let deadline = monotonic() + deadline.saturating_duration_since(Instant::now());
         // If the guard is gone, the wrapper still stops the job itself.
-        let _ = self.orders.write_all(format!("{first} {has_group} {}\n", deadline.as_millis()).as_bytes());
+        let _ = self.orders.write_all(format!("{}{job}\n", deadline.as_millis()).as_bytes());
     }
 }
 
@@ -77,28 +101,38 @@ fn monotonic() -> Duration {
     clock_gettime(ClockId::CLOCK_MONOTONIC).expect("Linux has this clock").into()
 }
 
-fn parse(line: &str) -> Option<(Processes, Duration)> {
+fn parse(line: &str) -> Option<(Duration, Option<Processes>)> {
     let mut words = line.split(' ');
-    let first = words.next()?.parse().ok().filter(|first| *first > 1)?;
-    let job = Processes { first, has_group: words.next()?.parse().ok()? };
-    Some((job, Duration::from_millis(words.next()?.parse().ok()?)))
+    let deadline = Duration::from_millis(words.next()?.parse().ok()?);
+    let Some(first) = words.next() else { return Some((deadline, None)) };
+    let first = first.parse().ok().filter(|first| *first > 1)?;
+    Some((deadline, Some(Processes { first, has_group: words.next()?.parse().ok()? })))
 }
 
 /// The guard itself.
-pub fn run() -> ExitCode {
+pub fn run(mark: &OsStr) -> ExitCode {
     let (sender, orders) = mpsc::channel();
     std::thread::spawn(move || {
         io::stdin().lines().map_while(|line| parse(&line.ok()?)).try_for_each(|order| sender.send(order))
     });
-    let Ok((job, mut deadline)) = orders.recv() else { return ExitCode::SUCCESS };
-    let first = Process::of(job.first);
     // A late start must not act on an outdated deadline, so waiting orders get a moment to arrive.
     let left = |deadline: Duration| deadline.saturating_sub(monotonic()).max(Duration::from_millis(10));
-    while let Ok((_, later)) = orders.recv_timeout(left(deadline)) {
-        deadline = later;
+    let (mut order, mut known) = (orders.recv().ok(), None);
+    while let Some((deadline, job)) = order {
+        known = known.or_else(|| job.map(|job| (job, Process::of(job.first))));
+        order = orders.recv_timeout(left(deadline)).ok();
     }
-    if Process::of(job.first).is_none_or(|now| first == Some(now)) {
-        job.kill();
+    match known {
+        Some((job, first)) if Process::of(job.first).is_none_or(|now| first.as_ref() == Some(&now)) => {
+            job.kill()
+        }
+        Some(_) => {}
+        None => {
+            for _ in 0..SEARCHES {
+                with_variable(MARK, mark).for_each(Processes::kill);
+                std::thread::sleep(SEARCH_PAUSE);
+            }
+        }
     }
     ExitCode::SUCCESS
 }

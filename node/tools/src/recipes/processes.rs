@@ -4,7 +4,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use std::fs;
+use std::{ffi::OsStr, fs};
 
 /// A child process and its descendants.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +68,17 @@ pub fn process_tree(first: i32) -> Vec<Process> {
         looked_at += 1;
     }
     found
+}
+
+/// The processes that were started with this variable, each with its descendants.
+pub fn with_variable(name: &str, value: &OsStr) -> impl Iterator<Item = Processes> {
+    let wanted = [name.as_bytes(), b"=", value.as_encoded_bytes()].concat();
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(move |entry| {
+        let first = entry.file_name().to_str()?.parse().ok()?;
+        let variables = fs::read(entry.path().join("environ")).ok()?;
+        let has_variable = variables.split(|byte| *byte == 0).any(|variable| variable == wanted);
+        has_variable.then_some(Processes { first, has_group: false })
+    })
 }
 
 #[cfg(test)]
