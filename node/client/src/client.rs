@@ -2,6 +2,7 @@
 
 use crate::{
     Condition, Error, KeyValue, Keys, Op, Outcome, Result, Revision, Txn, Warning,
+    history::Recorder,
     proto::etcdserverpb::kv_client::KvClient,
     transport::{
         ANSWER_LIMIT, Channel, KEEPALIVE, Login, Members, Settings, cause, is_temporary, is_unsent,
@@ -31,6 +32,7 @@ pub struct Client {
     /// The tasks that renew and revoke the leases of sessions.
     pub(crate) keepers: TaskTracker,
     pub(crate) closing: CancellationToken,
+    pub(crate) recorder: Option<Recorder>,
 }
 
 impl Client {
@@ -137,7 +139,11 @@ impl Client {
         let (request, is_in_doubt) = (&request, &is_in_doubt);
         let attempt = |channel: Channel| async move {
             let mut kv = KvClient::new(channel).max_decoding_message_size(usize::MAX);
-            let answer = within(self.answer_limit(), kv.txn(requiring_leader(request.clone()))).await;
+            let answer = within(self.answer_limit(), kv.txn(requiring_leader(request.clone())));
+            let answer = match &self.recorder {
+                Some(recorder) => Box::pin(recorder.txn(request, answer)).await,
+                None => answer.await,
+            };
             let is_lost = |status: &Status| is_temporary(status) && !is_unsent(status);
             is_in_doubt.fetch_or(writes && answer.as_ref().is_err_and(is_lost), Relaxed);
             answer
@@ -171,7 +177,13 @@ enum Retry {
 
 impl From<Arc<Members>> for Client {
     fn from(members: Arc<Members>) -> Self {
-        Self { members, prefix: "".into(), keepers: TaskTracker::new(), closing: CancellationToken::new() }
+        Self {
+            members,
+            prefix: "".into(),
+            keepers: TaskTracker::new(),
+            closing: CancellationToken::new(),
+            recorder: None,
+        }
     }
 }
 

@@ -13,6 +13,7 @@
 //! | hand out jobs | [`Client::queue`] |
 //! | notice that a machine has died | [`Client::announce`], [`Client::mirror`] |
 //! | keep one instance active | [`Client::election`] |
+//! | let `chaos` check the results of a test | [`Client::record`] |
 //!
 //! ```no_run
 #![doc = include_str!("../examples/locks.rs")]
@@ -26,6 +27,7 @@
 
 mod client;
 mod error;
+mod history;
 mod keys;
 mod marks;
 mod mirror;
@@ -38,6 +40,7 @@ mod watch;
 
 pub use client::{Builder, Client};
 pub use error::{Error, Result, Warning};
+pub use history::History;
 pub use keys::{KeyValue, Keys, Revision};
 pub use mirror::Mirror;
 pub use recipes::{

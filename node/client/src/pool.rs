@@ -46,10 +46,14 @@ impl Pool {
     }
 
     /// A request without an answer may arrive late, and put the seat into a line in which no task waits. So after any
-    /// failure, the seat is closed instead.
+    /// failure, the seat must be closed.
+    pub fn is_reusable(&self, seat: &Seat) -> bool {
+        seat.failures == self.client.members.failures()
+    }
+
     pub fn give_back(&self, mut seat: Seat) {
         let mut idle = self.idle();
-        if seat.failures == self.client.members.failures() && idle.len() < IDLE_MAX {
+        if self.is_reusable(&seat) && idle.len() < IDLE_MAX {
             seat.watch.suspend();
             idle.push(seat);
         }

@@ -13,7 +13,7 @@ use crate::{Client, Error, Keys, Result, Revision};
 use std::time::Duration;
 
 /// Pause of a background task after an error.
-const PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 
 /// Waits until the key that was created at a revision is gone, also while no member answers.
 async fn gone(client: &Client, key: &str, created: Revision) -> Result<()> {

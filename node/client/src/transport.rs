@@ -1,9 +1,13 @@
 //! Connections, logins and failover. Only programs that open their own connections or send other RPCs need this.
 
+mod backoff;
 mod channel;
+mod feed;
 mod members;
 
+pub use backoff::Backoff;
 pub use channel::Channel;
+pub use feed::{Feed, WatchStream};
 pub use members::{Login, Members, Settings};
 
 use std::{error::Error, time::Duration};

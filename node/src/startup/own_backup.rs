@@ -20,6 +20,7 @@ use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeMetric as _},
     metrics::{MetricType, gauge::ConstGauge},
 };
+use quorate_client::transport::Backoff;
 use quorate_config::{Config, bucket_limits::MARGIN_BYTES, memory::is_group_nearly_full};
 use quorate_core::{
     cluster::lineage::Lineage,
@@ -169,7 +170,7 @@ impl Supervisor {
     }
 
     async fn supervise(self, to: String, socket: OwnedFd) {
-        let mut pause = PAUSE;
+        let mut pauses = Backoff::new(PAUSE, PAUSE_MAX);
         let mut lacked_room = None;
         loop {
             while !self.leads() {
@@ -182,7 +183,10 @@ impl Supervisor {
             // The next child deletes any rest.
             let _ = spawn_blocking(move || fs::remove_dir_all(work)).await;
             if let Err(error) = ended {
-                pause = if began.elapsed() > PAUSE_MAX { PAUSE } else { (pause * 2).min(PAUSE_MAX) };
+                if began.elapsed() > PAUSE_MAX {
+                    pauses.reset();
+                }
+                let pause = pauses.fail();
                 tracing::warn!(
                     target: "quorate", to, error = format!("{error:#}"), pause_s = pause.as_secs_f64(),
                     "the backup has stopped, and starts again after a pause"
@@ -190,7 +194,7 @@ impl Supervisor {
                 self.metrics.update(|report| report.errors = vec![format!("{error:#}")]);
                 self.wait(pause).await;
             } else {
-                pause = PAUSE;
+                pauses.reset();
             }
         }
     }

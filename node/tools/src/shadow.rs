@@ -11,6 +11,7 @@ use crate::{
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
+use quorate_client::transport::Backoff;
 use quorate_config::{Config, flags::parse_duration};
 use quorate_core::{
     types::{LogId, LogIndex, Term},
@@ -42,8 +43,8 @@ const STOP_INTERVAL: Duration = Duration::from_millis(50);
 const PRINT_INTERVAL: Duration = Duration::from_secs(60);
 /// The time until the first comparison. It doubles up to `--compare-every`.
 const FIRST_COMPARISON: Duration = Duration::from_secs(60);
-/// The longest pause after a gap or a failed download. Each snapshot costs etcd a read of all keys.
-const RETRY_MAX: Duration = Duration::from_secs(300);
+/// The pauses after a gap or a failed download. Each snapshot costs etcd a read of all keys.
+const RETRY: Backoff = Backoff::new(STATUS_INTERVAL, Duration::from_secs(300));
 /// The time limit of a download.
 const DOWNLOAD_PATIENCE: Duration = Duration::from_secs(600);
 /// The free space that stays beside the room for a defragmentation of etcd: a tenth of the disk, up to this.
@@ -166,7 +167,7 @@ impl<'a> Session<'a> {
 
     async fn follow_through_gaps(&mut self) -> Result<()> {
         let comparisons = |shadow: &Shadow| shadow.record().run.as_ref().map_or(0, |run| run.comparisons);
-        let mut retry = STATUS_INTERVAL;
+        let mut retry = RETRY;
         while self.difference().is_none() {
             let before = comparisons(&self.shadow);
             let gap = match self.follow().await {
@@ -174,12 +175,12 @@ impl<'a> Session<'a> {
                 ended => return ended,
             };
             if comparisons(&self.shadow) > before {
-                retry = STATUS_INTERVAL;
+                retry.reset();
             }
             print_line(format_args!("gap: {gap:#}. The shadow begins again with a new snapshot"))?;
             self.shadow.give_up()?;
             self.update(|_| {});
-            back_off(&mut retry).await;
+            sleep(retry.fail()).await;
         }
         Ok(())
     }
@@ -187,14 +188,14 @@ impl<'a> Session<'a> {
     /// Follows one run until the end, a difference or a gap.
     async fn follow(&mut self) -> Result<()> {
         let identity = self.shadow.identity()?;
-        let mut retry = STATUS_INTERVAL;
+        let mut retry = RETRY;
         self.known = LogId::default();
         self.shadow.resume()?;
         while self.shadow.applied().is_none() {
             if self.download(&identity).await? {
                 self.shadow.begin()?;
             } else {
-                back_off(&mut retry).await;
+                sleep(retry.fail()).await;
             }
         }
         let applied = self.shadow.applied().unwrap_or_default();
@@ -225,8 +226,7 @@ impl<'a> Session<'a> {
                 continue;
             }
             if !self.download(&identity).await? {
-                compare = Instant::now() + retry;
-                retry = (2 * retry).min(RETRY_MAX);
+                compare = Instant::now() + retry.fail();
                 continue;
             }
             self.shadow.compare(self.known)?;
@@ -235,7 +235,7 @@ impl<'a> Session<'a> {
             }
             print_line(self.update(|report| report.line()))?;
             interval = (2 * interval).min(self.options.compare_every);
-            retry = STATUS_INTERVAL;
+            retry.reset();
             compare = Instant::now() + interval;
         }
         Ok(())
@@ -371,11 +371,6 @@ impl<'a> Session<'a> {
         }
         Ok(ExitCode::FAILURE)
     }
-}
-
-async fn back_off(retry: &mut Duration) {
-    sleep(*retry).await;
-    *retry = (2 * *retry).min(RETRY_MAX);
 }
 
 /// Whether it is time for a regular task. If so, `at` becomes the next time.

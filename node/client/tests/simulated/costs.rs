@@ -53,6 +53,6 @@ fn the_cost_of_a_job_does_not_grow_with_the_consumers() {
     for (consumers, has_backlog) in [(5, false), (many, false), (5, true), (many, true)] {
         let calls = calls_per_job(consumers, has_backlog);
         println!("{consumers} consumers, backlog {has_backlog}: {calls:.2} calls for each job");
-        assert!(calls < 5.5, "{consumers} consumers need {calls} calls for each job");
+        assert!(calls <= 5.0, "{consumers} consumers need {calls} calls for each job");
     }
 }

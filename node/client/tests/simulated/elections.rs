@@ -45,8 +45,9 @@ async fn campaign(client: Client, world: World, ledger: Arc<Mutex<Ledger>>) {
             world.require(ledger.token < token, "the token has not increased");
             (ledger.leader, ledger.token) = (Arc::downgrade(&leader), token);
         }
-        let is_lost =
-            timeout(dice.ms(if dice.below(3) == 0 { 10_000 } else { 1_000 }), owner.lost()).await.is_ok();
+        // Two leaders need a tenure that outlasts a fault by the time to live.
+        let is_long = dice.below(3) == 0 && !world.is_calm();
+        let is_lost = timeout(if is_long { SETTLING } else { dice.ms(1_000) }, owner.lost()).await.is_ok();
         drop(leader);
         // As after a pause of the process, the write may come long after the loss.
         sleep(if is_lost { dice.ms(15_000) } else { Duration::ZERO }).await;

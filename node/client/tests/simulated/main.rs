@@ -6,6 +6,7 @@
 mod cluster;
 mod costs;
 mod elections;
+mod histories;
 mod link;
 mod member;
 mod messages;
@@ -46,6 +47,11 @@ fn living_instances_stay_listed_and_dead_ones_leave() {
 #[test]
 fn an_election_has_one_leader_and_rejects_writes_of_earlier_ones() {
     campaign(elections::run);
+}
+
+#[test]
+fn the_checker_accepts_a_recorded_history_unless_it_is_tampered_with() {
+    campaign(histories::run);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::world::{SETTLING, World};
 use bytes::Bytes;
-use quorate_client::{Client, Job, JobState, Push};
+use quorate_client::{Client, Job, JobInfo, JobState, Push, Queue};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, Weak},
@@ -31,10 +31,10 @@ pub async fn run(world: World) {
         world.supervise(move |client| {
             let (world, ledger) = (inner.clone(), Arc::clone(&ledger));
             async move {
-                if number < 2 {
-                    produce(client, world, ledger).await
-                } else {
-                    consume(client, world, ledger).await
+                match number {
+                    0 | 1 => produce(client, world, ledger).await,
+                    2 | 3 => consume(client, world, ledger).await,
+                    _ => run_worker(client, world, ledger).await,
                 }
             }
         })
@@ -79,8 +79,7 @@ async fn produce(client: Client, world: World, ledger: Shared) {
 
 async fn consume(client: Client, world: World, ledger: Shared) {
     let dice = &world.dice;
-    let queue =
-        client.queue("work").unwrap().ttl(Duration::from_secs(5)).max_attempts(3).retry_delay(dice.ms(2));
+    let queue = queue(&client, &world);
     loop {
         let Ok(Ok(job)) = timeout(dice.ms(30_000), queue.take()).await else { continue };
         let body = job.body().clone();
@@ -98,20 +97,44 @@ async fn consume(client: Client, world: World, ledger: Shared) {
     }
 }
 
+async fn run_worker(client: Client, world: World, ledger: Shared) {
+    let (world, ledger) = (&world, &ledger);
+    let handle = |JobInfo { id, body, attempts, .. }| async move {
+        let _owner = begin(world, ledger, &body, &id, attempts);
+        sleep(length(world)).await;
+        if world.dice.below(5) == 0 {
+            return Err("the job fails");
+        }
+        ledger.lock().unwrap().finished.insert(body);
+        Ok(())
+    };
+    let error = Box::pin(queue(&client, world).work(handle)).await;
+    world.require(false, format_args!("the loop of a worker has ended: {error}"));
+}
+
+fn queue(client: &Client, world: &World) -> Queue {
+    client.queue("work").unwrap().ttl(Duration::from_secs(5)).max_attempts(3).retry_delay(world.dice.ms(2))
+}
+
 /// Returns whether the work has ended before a doubt.
 async fn work(world: &World, ledger: &Shared, job: &Job) -> bool {
-    let (body, owner) = (job.body(), Arc::new(()));
-    world.note(format_args!("attempt {} of the job {body:?}", job.attempt()));
-    check_id(world, ledger, body, job.id());
-    {
-        let mut ledger = ledger.lock().unwrap();
-        let other =
-            ledger.owners.insert(body.clone(), Arc::downgrade(&owner)).and_then(|other| other.upgrade());
-        world.require(other.is_none(), format_args!("the job {body:?} has two owners"));
-        world.require(!ledger.deleted.contains(body), format_args!("the job {body:?} runs after its end"));
-    }
-    let length = world.dice.ms(if world.dice.below(8) == 0 { 12_000 } else { 200 });
-    timeout(length, job.session().in_doubt()).await.is_err()
+    let _owner = begin(world, ledger, job.body(), job.id(), job.attempt());
+    timeout(length(world), job.session().in_doubt()).await.is_err()
+}
+
+/// The caller owns the job as long as it keeps the result.
+fn begin(world: &World, ledger: &Shared, body: &Bytes, id: &str, attempt: u32) -> Arc<()> {
+    world.note(format_args!("attempt {attempt} of the job {body:?}"));
+    check_id(world, ledger, body, id);
+    let (owner, mut ledger) = (Arc::new(()), ledger.lock().unwrap());
+    let other = ledger.owners.insert(body.clone(), Arc::downgrade(&owner)).and_then(|other| other.upgrade());
+    world.require(other.is_none(), format_args!("the job {body:?} has two owners"));
+    world.require(!ledger.deleted.contains(body), format_args!("the job {body:?} runs after its end"));
+    owner
+}
+
+fn length(world: &World) -> Duration {
+    world.dice.ms(if world.dice.below(8) == 0 { 12_000 } else { 200 })
 }
 
 fn check_id(world: &World, ledger: &Shared, body: &Bytes, id: &str) {

@@ -6,29 +6,27 @@ use crate::{
     client::{
         ANSWER_LIMIT, Channel, Client, leases, member_status, reader,
         requests::{every_key, only},
-        watch::rows_by_revision,
+        watch::{converted, rows_by_revision},
     },
     output::report,
 };
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use futures::{StreamExt as _, future::join_all, stream};
+use futures::future::join_all;
+use quorate_client::{proto::etcdserverpb::WatchCreateRequest, transport::WatchStream};
 use quorate_core::{
     cluster::lineage::Lineage,
     types::{ClusterId, LeaseId, LineageId, Revision},
 };
 use quorate_web::proto::{
-    etcdserverpb::{
-        MemberListRequest, RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse,
-        cluster_client::ClusterClient, watch_client::WatchClient, watch_request::RequestUnion,
-    },
+    etcdserverpb::{MemberListRequest, RangeRequest, cluster_client::ClusterClient},
     mvccpb::Event,
     quoratepb::{ContentRequest, ContentResponse, backup_client::BackupClient},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::timeout;
-use tonic::{Code, Request, Status, Streaming, metadata::MetadataValue};
+use tonic::{Code, Status};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// etcd needs a request for each TTL. Each sample reads this many known ones again, because an ID can be used again.
@@ -177,25 +175,20 @@ pub async fn unversioned(
 }
 
 /// A watch of all keys. It ends with its connection, so all its changes come from one process.
-pub struct Watch(Streaming<WatchResponse>);
+pub struct Watch(WatchStream);
 
 impl Watch {
     pub async fn open(member: Channel, from: Revision) -> Result<Self, Status> {
         let RangeRequest { key, range_end, .. } = every_key();
         let create =
             WatchCreateRequest { key, range_end, start_revision: from.0, ..WatchCreateRequest::default() };
-        let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let mut request = Request::new(stream::iter([create]).chain(stream::pending()));
-        // A member without a leader then returns an error instead of sending nothing.
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        Ok(Self(
-            WatchClient::new(member).max_decoding_message_size(usize::MAX).watch(request).await?.into_inner(),
-        ))
+        Ok(Self(WatchStream::open(member, create, usize::MAX).await?))
     }
 
     /// The changes of one or more whole revisions.
     pub async fn next(&mut self) -> Result<Vec<Event>, Status> {
-        while let Some(response) = self.0.message().await? {
+        loop {
+            let response = converted(&self.0.receive().await?);
             if response.compact_revision > 0 {
                 return Err(Status::aborted("the next revision to watch has been compacted"));
             } else if response.canceled {
@@ -204,7 +197,6 @@ impl Watch {
                 return Ok(response.events);
             }
         }
-        Err(Status::unavailable("the watch has ended"))
     }
 }
 

@@ -1,12 +1,22 @@
-//! Converts the events of a watch to rows of a snapshot.
+//! Converts the responses of a watch to the types of the server, and its events to rows of a snapshot.
 
 use bytes::Bytes;
+use prost::Message as _;
+use quorate_client::proto::etcdserverpb as library;
 use quorate_core::{
     kv::mvcc::KeyValue,
     types::{LeaseId, Revision, RevisionId},
 };
 use quorate_etcd::change_row;
-use quorate_web::proto::mvccpb::{Event, event::EventType};
+use quorate_web::proto::{
+    etcdserverpb::WatchResponse,
+    mvccpb::{Event, event::EventType},
+};
+
+/// The library builds without the server, so it has its own types for the same messages.
+pub fn converted(response: &library::WatchResponse) -> WatchResponse {
+    WatchResponse::decode(Bytes::from(response.encode_to_vec())).expect("both types have one definition")
+}
 
 /// The changes of each revision, as rows of a snapshot's keys.
 pub fn rows_by_revision(events: &[Event]) -> impl Iterator<Item = (Revision, Vec<(Bytes, Bytes)>)> {

@@ -10,7 +10,7 @@ use crate::{
     client::{
         Channel, Client,
         call::{Effect, TIMED_OUT},
-        is_temporary,
+        watch::converted,
     },
     failure::{BAD_ARGUMENTS, BAD_INPUT, FAILED, Failure, INTERRUPTED},
     output::report,
@@ -19,25 +19,23 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Parser};
 use futures::{
     future::LocalBoxFuture,
-    stream::{self, FuturesUnordered, StreamExt as _},
+    stream::{FuturesUnordered, StreamExt as _},
 };
-use quorate_node::client::TOKEN_ERRORS;
-use quorate_web::proto::etcdserverpb::{
-    ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-    watch_client::WatchClient, watch_request::RequestUnion,
+use quorate_client::{
+    proto::etcdserverpb::WatchCreateRequest,
+    transport::{Feed, WatchStream},
 };
+use quorate_web::proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use std::{env, ffi::OsString, process::Stdio, time::Duration};
 use tokio::{
     process::Command,
     sync::{mpsc, watch},
     time::sleep,
 };
-use tokio_stream::wrappers::WatchStream;
-use tonic::{Request, Status, Streaming, metadata::MetadataValue};
 
 /// The limit for watches of `--interactive`.
 const WATCHES_MAX: usize = 1_000;
-/// Pause before a lost watch is created again.
+/// Pause after no member has created the watch in time.
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Args, Debug)]
@@ -144,54 +142,57 @@ pub async fn run(client: &Client, style: Style, options: Options) -> Result<()> 
 async fn follow(
     client: &Client,
     style: Style,
-    mut request: WatchCreateRequest,
+    request: WatchCreateRequest,
     command: Vec<OsString>,
-    progress: watch::Receiver<()>,
+    mut progress: watch::Receiver<()>,
 ) -> Result<()> {
-    let mut page = Page::new(style);
-    let send = async |channel: Channel, request: WatchCreateRequest| {
-        create(channel, request, progress.clone(), client.response_bytes_max()).await
+    let (mut page, mut feed) = (Page::new(style), Feed::new(request));
+    let open = async |channel: Channel, request: WatchCreateRequest| {
+        WatchStream::open(channel, request, client.response_bytes_max()).await
     };
     loop {
-        let (mut response, mut responses) = match client.call(Effect::Read, request.clone(), &send).await {
-            Ok(created) => created,
-            Err(failure)
-                if failure.message.starts_with(TIMED_OUT) && !failure.message.ends_with("no leader") =>
-            {
-                report(format_args!("{failure}; trying again"));
-                sleep(PAUSE).await;
+        let received = tokio::select! {
+            biased;
+            Ok(()) = progress.changed(), if feed.is_connected() => {
+                feed.request_progress();
                 continue;
             }
-            Err(failure) if failure.code == FAILED => return canceled(&mut page, &failure.message, None),
-            Err(failure) => bail!(failure),
+            received = feed.receive() => received,
         };
-        loop {
-            let revision = response.header.unwrap_or_default().revision;
-            if response.canceled || response.compact_revision > 0 {
-                let compacted = "etcdserver: mvcc: required revision has been compacted";
-                let reason = if response.compact_revision > 0 { compacted } else { &response.cancel_reason };
-                return canceled(&mut page, reason, Some(&response).filter(|response| !response.created));
-            }
-            if !response.created || request.start_revision == 0 {
-                let last = response.events.last().and_then(|event| event.kv.as_ref());
-                request.start_revision =
-                    request.start_revision.max(last.map_or(revision, |kv| kv.mod_revision) + 1);
-            }
-            if !response.created {
-                if response.events.is_empty() {
-                    page.line(format!("progress notify: {revision}"));
+        let response = match received {
+            Ok(Some(response)) => converted(&response),
+            Err(status) => return canceled(&mut page, status.message(), None),
+            Ok(None) => {
+                match client.call(Effect::Read, feed.request().clone(), &open).await {
+                    Ok(stream) => feed.connect(stream),
+                    Err(failure)
+                        if failure.message.starts_with(TIMED_OUT)
+                            && !failure.message.ends_with("no leader") =>
+                    {
+                        report(format_args!("{failure}; trying again"));
+                        sleep(PAUSE).await;
+                    }
+                    Err(failure) if failure.code == FAILED => {
+                        return canceled(&mut page, &failure.message, None);
+                    }
+                    Err(failure) => bail!(failure),
                 }
-                show(&mut page, &response);
-                page.flush()?;
-                execute(&command, &response).await?;
+                continue;
             }
-            match responses.message().await {
-                Ok(Some(next)) => response = next,
-                Err(status) if !is_temporary(&status) => return canceled(&mut page, status.message(), None),
-                _ => break,
-            }
+        };
+        if response.canceled || response.compact_revision > 0 {
+            let compacted = "etcdserver: mvcc: required revision has been compacted";
+            let reason = if response.compact_revision > 0 { compacted } else { &response.cancel_reason };
+            return canceled(&mut page, reason, Some(&response).filter(|response| !response.created));
         }
-        sleep(PAUSE).await;
+        if !response.created {
+            if response.events.is_empty() {
+                page.line(format!("progress notify: {}", response.header.unwrap_or_default().revision));
+            }
+            show(&mut page, &response);
+            page.flush()?;
+            execute(&command, &response).await?;
+        }
     }
 }
 
@@ -202,29 +203,6 @@ fn canceled(page: &mut Page, reason: &str, response: Option<&WatchResponse>) -> 
         WatchResponse { header: Some(ResponseHeader::default()), canceled: true, ..WatchResponse::default() };
     show(page, response.unwrap_or(&empty));
     page.flush()
-}
-
-/// Returns the first response, and the stream of the later ones.
-async fn create(
-    channel: Channel,
-    request: WatchCreateRequest,
-    progress: watch::Receiver<()>,
-    bytes_max: usize,
-) -> Result<(WatchResponse, Streaming<WatchResponse>), Status> {
-    let later =
-        WatchStream::from_changes(progress).map(|()| RequestUnion::ProgressRequest(WatchProgressRequest {}));
-    let requests = stream::iter([RequestUnion::CreateRequest(request)]).chain(later);
-    let mut requests = Request::new(requests.map(|request| WatchRequest { request_union: Some(request) }));
-    // A member without a leader then returns an error instead of sending nothing.
-    requests.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-    let mut service = WatchClient::new(channel).max_decoding_message_size(bytes_max);
-    let mut responses = service.watch(requests).await?.into_inner();
-    let first = responses.message().await?.ok_or_else(|| Status::unavailable("the stream ended"))?;
-    // With this error, the client logs in again.
-    if let Some(error) = TOKEN_ERRORS.into_iter().find(|error| first.cancel_reason.ends_with(*error)) {
-        return Err(Status::unauthenticated(error));
-    }
-    Ok((first, responses))
 }
 
 async fn execute(command: &[OsString], response: &WatchResponse) -> Result<()> {

@@ -9,7 +9,7 @@ use super::{
 use crate::output::{Outcome, json, print, replace, report, table, yaml};
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand, ValueEnum};
-use quorate_client::{Client, Instance};
+use quorate_client::{Client, Instance, transport::Backoff};
 use std::{
     ffi::OsString,
     fmt::Write as _,
@@ -20,8 +20,8 @@ use std::{
 };
 use tokio::{process::Command, time::timeout};
 
-/// The pause before a failed reload is repeated doubles within these limits.
-const RELOAD_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
+/// The pauses before a failed reload is repeated.
+const RELOAD_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));
 
 #[derive(Subcommand, Debug)]
 pub enum Request {
@@ -133,13 +133,13 @@ async fn watch_service(client: &Client, watch: Watch) -> Outcome {
             None => print(&text)?,
             Some(file) => replace(file, &text, None)?,
         }
-        let mut pause = RELOAD_PAUSES[0];
+        let mut pauses = RELOAD_PAUSES;
         loop {
+            let pause = pauses.fail();
             let limit = if reload(&watch.command, pause).await? { Duration::MAX } else { pause };
             if timeout(limit, instances.changed()).await.ok().transpose()?.is_some() {
                 break;
             }
-            pause = (2 * pause).min(RELOAD_PAUSES[1]);
         }
     }
 }

@@ -8,7 +8,7 @@ use super::{
     layout::{self, Folder},
 };
 use crate::{
-    Change, Condition, Error, KeyValue, Keys, Op, Result, Revision, Txn, Update, Warning,
+    Change, Condition, Error, KeyValue, Keys, Op, Outcome, Result, Revision, Session, Txn, Update, Warning,
     pool::Seat,
     recipes::{
         PAUSE,
@@ -35,6 +35,16 @@ struct Look {
     revision: Revision,
 }
 
+/// A consumer that looks for its next job.
+struct Search {
+    seat: Seat,
+    place: Place,
+    /// Whether the next look joins the line.
+    joins: bool,
+    /// The reads of the first look, if they were part of an earlier request.
+    looked: Option<Outcome>,
+}
+
 /// A job that the session of a seat has claimed.
 struct Claim {
     id: String,
@@ -45,16 +55,12 @@ struct Claim {
 impl Queue {
     /// Waits for the next job. To limit the wait, use `tokio::time::timeout`.
     pub async fn take(&self) -> Result<Job> {
-        loop {
-            if let Some(job) = self.next_job(true).await? {
-                return Ok(job);
-            }
-        }
+        self.await_job(None).await
     }
 
     /// Returns `None` if no job is free, or during a pause.
     pub async fn try_take(&self) -> Result<Option<Job>> {
-        self.next_job(false).await
+        self.next_job(false, None).await
     }
 
     /// Passes one job after the other to `handle`, and calls [`Job::done`] or [`Job::fail`] with its result. If the claim
@@ -66,8 +72,9 @@ impl Queue {
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
+        let mut search = None;
         loop {
-            let job = match self.take().await {
+            let job = match self.await_job(search.take()).await {
                 Ok(job) => job,
                 Err(error) if error.is_temporary() => {
                     sleep(PAUSE).await;
@@ -84,7 +91,7 @@ impl Queue {
             };
             let ended = match failure {
                 None => job.give_back().await.and(Err(Error::Lost)),
-                Some(None) => job.done().await,
+                Some(None) => Box::pin(self.finish_and_look(job)).await.map(|next| search = next),
                 Some(Some(error)) => {
                     warn(error);
                     job.fail().await
@@ -96,10 +103,35 @@ impl Queue {
         }
     }
 
-    async fn next_job(&self, waits: bool) -> Result<Option<Job>> {
+    /// Ends the job and takes the first look for the next one in a single request.
+    async fn finish_and_look(&self, job: Job) -> Result<Option<Box<Search>>> {
+        let (place, joins) = (self.place(job.session()), self.expects_to_wait());
+        let look = self.look_ops(job.session(), joins.then_some(&place), self.look_limit());
+        let finished = job.done_with(look).await?;
+        Ok(finished.map(|(seat, outcome)| Box::new(Search { seat, place, joins, looked: Some(outcome) })))
+    }
+
+    async fn await_job(&self, mut begun: Option<Box<Search>>) -> Result<Job> {
         loop {
-            let mut seat = self.pool.take().await?;
-            let Claim { id, job, attempt } = match Box::pin(self.find(&mut seat, waits)).await {
+            if let Some(job) = self.next_job(true, begun.take()).await? {
+                return Ok(job);
+            }
+        }
+    }
+
+    async fn next_job(&self, waits: bool, mut begun: Option<Box<Search>>) -> Result<Option<Job>> {
+        loop {
+            let mut search = match begun.take() {
+                Some(search) => search,
+                None => {
+                    let seat = self.pool.take().await?;
+                    let (place, joins) = (self.place(&seat.session), waits && self.expects_to_wait());
+                    Box::new(Search { seat, place, joins, looked: None })
+                }
+            };
+            let found = Box::pin(self.find(&mut search, waits)).await;
+            let mut seat = search.seat;
+            let Claim { id, job, attempt } = match found {
                 Ok(Some(claim)) => claim,
                 Ok(None) => {
                     self.pool.give_back(seat);
@@ -122,20 +154,30 @@ impl Queue {
         }
     }
 
-    async fn find(&self, seat: &mut Seat, waits: bool) -> Result<Option<Claim>> {
-        let key = self.layout.key(Folder::Consumers, &format!("{:020}", seat.session.lease().unsigned_abs()));
-        let mut place = Place::new(self.layout.all(Folder::Consumers), key);
-        // If the last job was the only one, the first look can already join the line.
-        let mut joins = waits && self.hints.free.load(Relaxed) <= 1;
+    fn place(&self, session: &Session) -> Place {
+        let key = self.layout.key(Folder::Consumers, &format!("{:020}", session.lease().unsigned_abs()));
+        Place::new(self.layout.all(Folder::Consumers), key)
+    }
+
+    /// If the last job was the only one, the first look can already join the line.
+    fn expects_to_wait(&self) -> bool {
+        self.hints.free.load(Relaxed) <= 1
+    }
+
+    async fn find(
+        &self,
+        Search { seat, place, joins, looked }: &mut Search,
+        waits: bool,
+    ) -> Result<Option<Claim>> {
         loop {
-            let mut look = self.look(seat, joins.then_some(&mut place)).await?;
+            let mut look = self.look(seat, joins.then_some(&mut *place), looked.take()).await?;
             if look.free.is_empty() {
                 if !waits {
                     return Ok(None);
                 }
-                joins = true;
+                *joins = true;
                 let Seat { session, watch, .. } = seat;
-                let patrol = patrol(&place, look.revision);
+                let patrol = patrol(place, look.revision);
                 match look.standing {
                     None | Some(Standing::Unclear) => {}
                     Some(Standing::Behind(before)) => tokio::select! {
@@ -147,26 +189,44 @@ impl Queue {
                 }
             }
             if !look.free.is_empty()
-                && let Some(claim) = self.claim(seat, &place, &look.free).await?
+                && let Some(claim) = self.claim(seat, place, &look.free).await?
             {
                 return Ok(Some(claim));
             }
         }
     }
 
-    /// Reads only the names of jobs, and only a few more than are claimed.
-    async fn look(&self, seat: &Seat, mut place: Option<&mut Place>) -> Result<Look> {
+    /// A look reads only the names of jobs, and only a few more than are claimed.
+    fn look_limit(&self) -> i64 {
+        2 * (self.hints.claimed.load(Relaxed) + CANDIDATES as i64)
+    }
+
+    fn look_ops(&self, session: &Session, place: Option<&Place>, limit: i64) -> Vec<Op> {
+        let reads = [
+            Op::get(Keys::one(self.layout.condition())),
+            Op::names(self.layout.all(Folder::Claims), 0),
+            Op::names(self.layout.all(Folder::Jobs), limit),
+        ];
+        reads.into_iter().chain(place.into_iter().flat_map(|place| place.look(session, b""))).collect()
+    }
+
+    async fn look(
+        &self,
+        seat: &Seat,
+        mut place: Option<&mut Place>,
+        mut looked: Option<Outcome>,
+    ) -> Result<Look> {
         let layout = &self.layout;
         let mut limit = 0;
         loop {
-            limit = (2 * limit).max(2 * (self.hints.claimed.load(Relaxed) + CANDIDATES as i64));
-            let reads = [
-                Op::get(Keys::one(layout.condition())),
-                Op::names(layout.all(Folder::Claims), 0),
-                Op::names(layout.all(Folder::Jobs), limit),
-            ];
-            let line = place.iter().flat_map(|place| place.look(&seat.session, b""));
-            let mut outcome = self.client.repeat(&Txn::of(reads).then(line)).await?;
+            limit = (2 * limit).max(self.look_limit());
+            let mut outcome = match looked.take() {
+                Some(outcome) => outcome,
+                None => {
+                    let look = Txn::of(self.look_ops(&seat.session, place.as_deref(), limit));
+                    self.client.repeat(&look).await?
+                }
+            };
             let [condition, claims, jobs] = outcome.take();
             let standing = place.as_mut().map(|place| place.standing(&mut outcome, |_| true));
             let claimed =

@@ -1,7 +1,7 @@
 //! A claimed job, and the ways in which its attempt ends.
 
 use super::{JobInfo, JobState, Queue, layout::Folder};
-use crate::{Condition, Error, Op, Result, Session, Txn, Warning, pool::Seat};
+use crate::{Condition, Error, Op, Outcome, Result, Session, Txn, Warning, pool::Seat};
 use bytes::Bytes;
 
 /// A job that this client has claimed. Stop the work when its [session](Self::session) is in doubt.
@@ -45,8 +45,7 @@ impl Job {
 
     /// Deletes the finished job.
     pub async fn done(self) -> Result<()> {
-        let rest = [Folder::Jobs, Folder::Starts, Folder::Returns].map(|folder| self.delete(folder));
-        let ops = [self.delete(Folder::Claims)].into_iter().chain(rest).collect();
+        let ops = self.deletions().into();
         self.end(ops).await
     }
 
@@ -77,6 +76,12 @@ impl Job {
         self.move_to_dead_letters(None).await
     }
 
+    /// As [`Self::done`], with further operations. Returns their outcome, with the seat if that can be used again.
+    pub(super) async fn done_with(mut self, further: Vec<Op>) -> Result<Option<(Seat, Outcome)>> {
+        let outcome = self.write(self.deletions().into_iter().chain(further).collect()).await?;
+        Ok(outcome.filter(|_| self.queue.pool.is_reusable(&self.seat)).map(|outcome| (self.seat, outcome)))
+    }
+
     pub(super) async fn bury_unstarted(self) -> Result<()> {
         let forgive = self.forgive();
         self.move_to_dead_letters(Some(forgive)).await
@@ -101,16 +106,26 @@ impl Job {
     }
 
     async fn end(mut self, ops: Vec<Op>) -> Result<()> {
-        let (Queue { client, layout, pool, .. }, mark) = (&self.queue, &mut self.seat.mark);
+        self.write(ops).await?;
+        self.queue.pool.give_back(self.seat);
+        Ok(())
+    }
+
+    /// Runs the operations if the claim still exists. Returns the outcome unless its answer was lost.
+    async fn write(&mut self, ops: Vec<Op>) -> Result<Option<Outcome>> {
+        let (Queue { client, layout, .. }, mark) = (&self.queue, &mut self.seat.mark);
         // The last write with this mark has created the claim.
         let is_claimed = Condition::modified(layout.key(Folder::Claims, &self.id), mark.revision());
         let end = Txn::when([is_claimed])
             .then(ops)
             .then([mark.note(layout.root(), &self.id)])
             .otherwise([mark.note(layout.root(), "")]);
-        let (id, _) = mark.write(client, layout.root(), end).await?;
-        pool.give_back(self.seat);
-        if id.is_empty() { Err(Error::Lost) } else { Ok(()) }
+        let (id, outcome) = mark.write(client, layout.root(), end).await?;
+        if id.is_empty() { Err(Error::Lost) } else { Ok(outcome) }
+    }
+
+    fn deletions(&self) -> [Op; 4] {
+        [Folder::Claims, Folder::Jobs, Folder::Starts, Folder::Returns].map(|folder| self.delete(folder))
     }
 
     fn forgive(&self) -> Op {
