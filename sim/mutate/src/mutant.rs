@@ -11,7 +11,8 @@ pub struct Mutant {
     #[serde(skip)]
     pub name: String,
     pub harm: String,
-    /// For a bug that simulated clusters rarely show: the test in `core/tests/properties` that must fail.
+    /// For a bug that simulated clusters rarely show: the test in `core/tests/properties` that must fail. For a bug of the
+    /// client: `recipes::` and the test in `node/client/tests/simulated`.
     pub test: Option<String>,
     pub changes: Vec<Change>,
 }

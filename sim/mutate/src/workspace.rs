@@ -13,8 +13,9 @@ use std::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-/// The sources of the simulator and the property tests, besides the manifest and the lock file of the workspace.
-const COPIED: [&str; 19] = [
+/// The sources of the simulator, the property tests and the simulated recipes, besides the manifest and the lock file of
+/// the workspace.
+const COPIED: [&str; 20] = [
     "core/Cargo.toml",
     "core/benches",
     "core/etcd",
@@ -23,6 +24,7 @@ const COPIED: [&str; 19] = [
     "core/testkit",
     "core/tests/properties",
     "core/tests/support",
+    "node/client",
     "node/wire",
     "sim/Cargo.toml",
     "sim/src",
@@ -121,9 +123,9 @@ pub fn build_with_mutants(root: &Path) -> Result<PathBuf, String> {
 /// with this mutant planted.
 pub fn build_members(root: &Path) -> Result<PathBuf, String> {
     let mut files = read_all(root, &["node"]).map_err(|error| format!("cannot read node: {error}"))?;
-    // This replaces the files of `node/wire` with those that have switches.
+    // This replaces the files of `node/client` and `node/wire` with those that have switches.
     files.extend(with_mutants(root)?);
-    files.entry("Cargo.toml".into()).and_modify(|text| *text = with_only("node/program", text));
+    files.entry("Cargo.toml".into()).and_modify(|text| *text = with_only(&["node/program"], text));
     build(&write_copy(root, "node", &files)?, "node", &[])?;
     let folder = root.join("target/mutate/members");
     for (switch, mutant) in Mutant::read_all(root)?.iter().enumerate() {
@@ -196,9 +198,9 @@ fn read_all(root: &Path, paths: &[&str]) -> io::Result<BTreeMap<String, String>>
     Ok(files)
 }
 
-/// The manifest of a workspace that has only this member.
-fn with_only(member: &str, manifest: &str) -> String {
-    let members = format!("members = [{member:?}]");
+/// The manifest of a workspace that has only these members.
+fn with_only(members: &[&str], manifest: &str) -> String {
+    let members = format!("members = {members:?}");
     manifest
         .lines()
         .map(|line| if line.starts_with("members =") { &members } else { line })
@@ -209,7 +211,10 @@ fn with_only(member: &str, manifest: &str) -> String {
 /// The files of the copy: the originals, the module with the switches, and an entry point that sets them.
 fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, String>> {
     let mut files = read_all(root, &COPIED)?;
-    files.insert("Cargo.toml".into(), with_only("sim", &fs::read_to_string(root.join("Cargo.toml"))?));
+    files.insert(
+        "Cargo.toml".into(),
+        with_only(&["sim", "node/client"], &fs::read_to_string(root.join("Cargo.toml"))?),
+    );
     files.insert("core/src/switches.rs".into(), include_str!("../templates/switches.rs").into());
     let literal = |Mutant { name, harm, test, .. }: &Mutant| {
         format!("Mutant {{ name: {name:?}, harm: {harm:?}, test: {test:?} }},\n")
@@ -220,7 +225,10 @@ fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, Strin
     files
         .entry("core/src/lib.rs".into())
         .and_modify(|text| *text = format!("#![allow(warnings)] {text}pub mod switches;\n"));
-    for file in ["node/wire/src/lib.rs", "web/src/lib.rs"] {
+    files.entry("node/client/Cargo.toml".into()).and_modify(|text| {
+        *text = text.replace("\n[dependencies]\n", "\n[dependencies]\nquorate-core.workspace = true\n");
+    });
+    for file in ["node/client/src/lib.rs", "node/wire/src/lib.rs", "web/src/lib.rs"] {
         files
             .entry(file.into())
             .and_modify(|text| *text = format!("#![allow(warnings)] {text}use quorate_core::switches;\n"));

@@ -81,6 +81,9 @@ pub fn find_all(mutants: &Mutants, names: &[String], arguments: &Arguments) -> R
             runs.extend(failing_seed(name, arguments));
         }
         let is_found = match test {
+            Some(test) if let Some(test) = test.strip_prefix("recipes::") => {
+                recipes_find(test, name, switch, arguments.seeds_max)?
+            }
             Some(test) => test_finds(test, name, switch)?,
             None => !runs.is_empty(),
         };
@@ -127,20 +130,51 @@ fn test_finds(test: &str, name: &str, switch: usize) -> Result<bool, String> {
 
 /// Runs one test of `core/tests/properties` in the copy, with these switches on.
 fn test_passes(test: &str, planted: &str) -> Result<bool, String> {
+    let variables = [
+        ("PLANT", planted),
+        ("PROPTEST_MAX_SHRINK_ITERS", "0"),
+        ("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1"),
+    ];
+    Ok(failure_of(["quorate-core", "properties", test], &variables)?.is_none())
+}
+
+/// Searches a seed of the simulated recipes that fails with the mutant, and passes without it.
+fn recipes_find(test: &str, name: &str, switch: usize, seeds_max: u64) -> Result<bool, String> {
+    let place = ["quorate-client", "simulated", test];
+    let (planted, seeds) = (switch.to_string(), seeds_max.to_string());
+    let Some(output) = failure_of(place, &[("PLANT", &planted), ("SEEDS", &seeds)])? else {
+        return Ok(false);
+    };
+    let found = output.lines().find_map(|line| line.strip_prefix("SEED=")?.split_once(": "));
+    let (seed, violation) =
+        found.ok_or_else(|| format!("the test {test} fails without a violation:\n{output}"))?;
+    if failure_of(place, &[("PLANT", ""), ("SEED", seed)])?.is_some() {
+        return Err(format!(
+            "the test {test} fails without a mutant: run `SEED={seed} cargo test --test simulated`"
+        ));
+    }
+    println!("{name:<27} found by the recipes in seed {seed}: {violation}");
+    Ok(true)
+}
+
+/// Runs one test in the copy, and returns its output if it fails.
+fn failure_of(
+    [package, program, test]: [&str; 3],
+    variables: &[(&str, &str)],
+) -> Result<Option<String>, String> {
     let output = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-        .args(["test", "--quiet", "--target-dir", "target", "-p", "quorate-core", "--test", "properties"])
+        .args(["test", "--quiet", "--target-dir", "target", "-p", package, "--test", program])
         .args(["--", "--exact", test])
         .current_dir(CHECKOUT)
-        .env("PLANT", planted)
-        .env("PROPTEST_MAX_SHRINK_ITERS", "0")
-        .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")
+        .envs(variables.iter().copied())
         .output()
         .map_err(|error| format!("cannot start cargo: {error}"))?;
-    if !String::from_utf8_lossy(&output.stdout).contains("running 1 test") {
+    let text = String::from_utf8_lossy(&output.stdout);
+    if !text.contains("running 1 test") {
         let errors = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("core/tests/properties has no test {test}, or does not compile:\n{errors}"));
+        return Err(format!("`{program}` of {package} has no test {test}, or does not compile:\n{errors}"));
     }
-    Ok(output.status.success())
+    Ok((!output.status.success()).then(|| text.into_owned()))
 }
 
 /// Seeds tried for each saved schedule, the saved one included.
