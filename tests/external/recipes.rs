@@ -1,14 +1,17 @@
 //! The examples of the crate `quorate-client`, as the pages of the recipes show them.
 
 use harness::{authority::Authority, prelude::*, secured::Secured, users};
-use std::{fs, process::Command};
+use std::{env, fs, path::PathBuf, process::Command};
 
-/// Runs each example with these variables, and compares it and its output with its page.
+/// Runs each example with these variables, and compares it and its output with its page. `QUORATE_EXAMPLES` names a folder
+/// with other builds of them.
 async fn run_examples(variables: &[(&str, &str)]) -> Result<()> {
+    let folder = env::var_os("QUORATE_EXAMPLES")
+        .map_or_else(|| programs::target().join("debug/examples"), PathBuf::from);
     for page in fs::read_dir(programs::workspace().join("docs/recipes"))? {
         let page = page?.path();
         let name = page.file_stem().context("a page has a name")?.display().to_string();
-        let program = programs::target().join("debug/examples").join(&name);
+        let program = folder.join(&name);
         ensure!(program.is_file(), "{} is missing: run `cargo build --examples`", program.display());
         let mut example = Process::spawn(Command::new(program).envs(variables.iter().copied()))?;
         let output = example.wait_success().await.with_context(|| format!("the example {name}"))?;
