@@ -1,5 +1,5 @@
 //! Measures etcd and Quorate in turns, and writes one report: [`kubernetes`], [`speed`], [`footprint`],
-//! [`large`], [`bad_machines`] and [`never_stops`]. docs/testing/benchmark-method.md describes the method.
+//! [`large`], [`bad_machines`], [`recipes`] and [`never_stops`]. docs/testing/benchmark-method.md describes the method.
 
 mod bad_machines;
 mod console;
@@ -13,6 +13,7 @@ mod maintenance;
 mod manual;
 mod never_stops;
 mod page;
+mod recipes;
 mod report;
 mod secure;
 mod speed;
@@ -60,7 +61,7 @@ pub struct Options {
         default_value_if(
             "smoke",
             "true",
-            "kubernetes,speed,footprint,large,never-stops,little-memory,bad-machines"
+            "kubernetes,speed,footprint,large,never-stops,little-memory,bad-machines,recipes"
         )
     )]
     sections: Vec<Section>,
@@ -68,16 +69,16 @@ pub struct Options {
     /// --v2 and --secure: parts of the rows' names.
     #[arg(long, value_delimiter = ',', value_name = "ROWS")]
     only: Vec<String>,
-    /// Cluster sizes [default: 1,3 for speed rows, 1 for kubernetes]
+    /// Cluster sizes [default: 1,3 for speed rows and recipes, 1 for kubernetes]
     #[arg(long, value_delimiter = ',')]
     members: Option<Vec<usize>>,
     /// Limit the memory of each member in the section "kubernetes", including its page cache. Needs root.
     #[arg(long, value_name = "MIB")]
     memory_mib: Option<u32>,
-    /// Number of rounds, each with one run for each server [default: 3 for speed rows, 100 for large, else 1]
+    /// Number of rounds, each with one run for each server [default: 3 for speed rows and recipes, 100 for large, else 1]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: Option<u16>,
-    /// Duration of one run [default: 2 for speed rows, 0.3 for large, 60 or 660 for the loads of kubernetes, 80
+    /// Duration of one run [default: 2 for speed rows and recipes, 0.3 for large, 60 or 660 for the loads of kubernetes, 80
     /// for bad-machines]. A row "table" does 2,000 writes for each of these seconds, as fast as it can.
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
@@ -102,8 +103,8 @@ pub struct Options {
     /// Measure nothing, and make one report of these JSON files. Rows of later files replace earlier ones.
     #[arg(long, num_args = 1.., value_name = "JSON")]
     merge: Vec<PathBuf>,
-    /// Also replace the benchmark page of the manual and its charts. The section "bad-machines" has a part
-    /// of its own, and a run replaces only the parts that it has measured. With --merge and one file, publishes an
+    /// Also replace the benchmark page of the manual and its charts. The sections "bad-machines" and "recipes"
+    /// have parts of their own, and a run replaces only the parts that it has measured. With --merge and one file, publishes an
     /// earlier run.
     #[arg(long, conflicts_with_all = ["smoke", "v2", "secure", "before", "without_etcd"])]
     publish: bool,
@@ -134,6 +135,7 @@ enum Section {
     NeverStops,
     LittleMemory,
     BadMachines,
+    Recipes,
 }
 
 fn seconds(text: &str) -> Result<Duration> {
@@ -166,7 +168,8 @@ impl Options {
 
     fn check_rows(&self) -> Result<()> {
         let ids = kubernetes::ids().chain(speed::ids()).chain([footprint::ID, large::ID]);
-        let ids: Vec<_> = ids.chain(never_stops::ids()).chain(bad_machines::ids()).collect();
+        let ids: Vec<_> =
+            ids.chain(never_stops::ids()).chain(bad_machines::ids()).chain(recipes::ids()).collect();
         match self.only.iter().find(|given| !ids.iter().any(|id| names(given, id))) {
             Some(unknown) if !self.v2 && !self.secure => {
                 bail!("--only: there is no row {unknown:?}; the rows are {}", ids.join(", "))
@@ -221,6 +224,7 @@ async fn run(options: &Options) -> Result<()> {
     ensure!(failed == 0, "{failed} rows of Quorate did not work");
     if options.publish {
         manual::publish(&report, &programs::workspace().join("docs"))?;
+        recipes::publish(&report, &programs::workspace().join("docs"))?;
         eprintln!("the report is published in docs/testing/benchmark.md");
     }
     Ok(())
@@ -248,6 +252,7 @@ async fn measure(options: &Options, output: PathBuf) -> Result<Report> {
                 + footprint::runs(options)
                 + large::runs(options)
                 + bad_machines::runs(options)
+                + recipes::runs(options)
                 + never_stops::runs(options),
         );
         kubernetes::run(&mut session).await?;
@@ -255,6 +260,7 @@ async fn measure(options: &Options, output: PathBuf) -> Result<Report> {
         footprint::run(&mut session).await?;
         large::run(&mut session).await?;
         Box::pin(bad_machines::run(&mut session)).await?;
+        Box::pin(recipes::run(&mut session)).await?;
         if options.smoke {
             // The elections and restarts of etcd alone would take half a minute.
             let others = session.contestants.drain(..session.contestants.len() - 1).count();

@@ -24,8 +24,10 @@ const PAUSES: [(&str, Figure<Pause>); 3] = [
     ("failed writes", |run| run.failed as f64),
 ];
 
-/// Begins the second part of the page, which may be from another run than the first.
-const BAD_MACHINES: &str = "\n## Bad machines\n";
+const PAGE: &str = "testing/benchmark.md";
+const HEADING: &str = "\n## ";
+/// The last heading of the first part of the page. Each later heading begins a part that is from a run of its own.
+const ALL_FIGURES: &str = "\n## All figures\n";
 
 /// Replaces those parts of `testing/benchmark.md` below `docs` for which the report has rows. The folder
 /// `images/benchmark` belongs to the first part.
@@ -38,14 +40,41 @@ pub fn publish(report: &Report, docs: &Path) -> Result<()> {
         "--publish needs a report of etcd and Quorate, but this one has {:?}",
         report.servers
     );
-    let page = docs.join("testing/benchmark.md");
+    if !report.markdown_tables().is_empty() {
+        replace(docs, |old| Ok(publish_charts(report, docs)? + after(old, ALL_FIGURES)))?;
+    }
+    if report.bad_machines.is_empty() {
+        Ok(())
+    } else {
+        publish_part(docs, "Bad machines", &bad_machines(report))
+    }
+}
+
+/// Replaces the part of the page with this title, or adds it at the end.
+///
+/// # Errors
+/// The page cannot be read or written.
+pub fn publish_part(docs: &Path, title: &str, text: &str) -> Result<()> {
+    let heading = format!("{HEADING}{title}\n");
+    replace(docs, |old| {
+        Ok(match old.split_once(&heading) {
+            Some((before, _)) => format!("{before}{heading}\n{text}{}", after(old, &heading)),
+            None => format!("{old}{heading}\n{text}"),
+        })
+    })
+}
+
+fn replace(docs: &Path, change: impl FnOnce(&str) -> Result<String>) -> Result<()> {
+    let page = docs.join(PAGE);
     let old =
         fs::read_to_string(&page).with_context(|| format!("--publish: cannot read {}", page.display()))?;
-    let (first, second) = old.split_at(old.find(BAD_MACHINES).unwrap_or(old.len()));
-    let first =
-        if report.markdown_tables().is_empty() { first.into() } else { publish_charts(report, docs)? };
-    let second = if report.bad_machines.is_empty() { second.into() } else { bad_machines(report) };
-    report::write(&page, &format!("{first}{second}")).context("--publish")
+    report::write(&page, &change(&old)?).context("--publish")
+}
+
+/// The page from the next heading after `heading` on.
+fn after<'a>(page: &'a str, heading: &str) -> &'a str {
+    let rest = page.split_once(heading).map_or(page, |(_, rest)| rest);
+    rest.find(HEADING).map_or("", |at| &rest[at..])
 }
 
 /// Replaces the charts, and returns the first part of the page.
@@ -70,7 +99,7 @@ fn bad_machines(report: &Report) -> String {
         rows.extend(loss(row, "failover, s", |run| run.failover_s, Better::Less));
     }
     format!(
-        "{BAD_MACHINES}\n{}\n\n\
+        "{}\n\n\
          Both servers get the same clients, time limits and retries. [The method](benchmark-method.md#bad-machines) \
          describes the flaws,\nand how to repeat the run.\n{}{}",
         report.setting.join("\n"),
@@ -84,10 +113,10 @@ fn markdown(report: &Report, charts: &[Chart]) -> String {
     let charts: String = charts.iter().map(link).collect();
     format!(
         "# Benchmark\n\n<!-- `bench --publish` writes this page. Do not edit it. -->\n\n\
-         All figures on this page, except those on bad machines, are from one run. {}\n\n\
+         The charts and \"All figures\" are from one run. {}\n\n\
          Both servers sync each write. Absolute figures depend on the machine, so compare the two servers, and ignore \
          differences\nbelow a quarter. [The method](benchmark-method.md) describes each load, and how to repeat the run.\n\n\
-         ## At a glance\n{charts}{}\n## All figures\n{}",
+         ## At a glance\n{charts}{}{ALL_FIGURES}{}",
         report.setting.iter().cloned().chain(omissions(report)).collect::<Vec<_>>().join("\n"),
         losses(report).markdown(),
         report.markdown_tables(),
@@ -160,7 +189,7 @@ fn losses(report: &Report) -> Table {
     table_of_losses("Where etcd was better", rows)
 }
 
-fn table_of_losses(title: &str, rows: Vec<Vec<String>>) -> Table {
+pub fn table_of_losses(title: &str, rows: Vec<Vec<String>>) -> Table {
     Table {
         title: title.into(),
         explanation: if rows.is_empty() {
@@ -175,7 +204,7 @@ fn table_of_losses(title: &str, rows: Vec<Vec<String>>) -> Table {
     }
 }
 
-fn loss<T>(row: &Row<T>, name: &str, figure: impl Fn(&T) -> f64, better: Better) -> Option<Vec<String>> {
+pub fn loss<T>(row: &Row<T>, name: &str, figure: impl Fn(&T) -> f64, better: Better) -> Option<Vec<String>> {
     let etcd = row.outcomes.first()?.spread(&figure)?.median;
     let ours = row.outcomes.last()?.spread(&figure)?.median;
     let is_worse = match better {
@@ -212,9 +241,10 @@ mod tests {
             publish(&report, docs.path())?;
         }
         assert_contains(&fs::read_to_string(&page)?, &["new puts", "old disks"]);
+        publish_part(docs.path(), "Other", "other figures\n")?;
         publish(&bad("new disks"), docs.path())?;
         let text = fs::read_to_string(&page)?;
-        assert_contains(&text, &["new puts", "new disks, 1 member: lost leases"]);
+        assert_contains(&text, &["new puts", "new disks, 1 member: lost leases", "other figures"]);
         assert!(!text.contains("old puts") && !text.contains("old disks") && chart.exists(), "{text}");
         Ok(())
     }

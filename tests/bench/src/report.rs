@@ -1,6 +1,6 @@
 //! The results of a benchmark, and their tables.
 
-use super::{Contestant, page};
+use super::{Contestant, page, recipes};
 use anyhow::{Result, anyhow, bail};
 use harness::{
     programs,
@@ -39,6 +39,8 @@ pub struct Report {
     pub never_stops: Vec<Row<Pause>>,
     #[serde(default)]
     pub bad_machines: Vec<Row<Endurance>>,
+    #[serde(default)]
+    pub recipes: Vec<Row<Vec<Measure>>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -275,7 +277,7 @@ impl<T> Row<T> {
 
     /// A value for each server, then the ratio of Quorate to each other server. Ratios are computed within
     /// each round, because other load on the machine affects all runs of a round.
-    fn compare(&self, figure: impl Fn(&T) -> f64 + Copy) -> Vec<String> {
+    pub fn compare(&self, figure: impl Fn(&T) -> f64 + Copy) -> Vec<String> {
         let (ours, others) = self.outcomes.split_last().expect("Quorate is always measured");
         let ratio = |other: &Outcome<T>| {
             let ratios = ours.runs.iter().zip(&other.runs).map(|(ours, other)| figure(ours) / figure(other));
@@ -287,7 +289,7 @@ impl<T> Row<T> {
         cells
     }
 
-    fn failures(&self) -> impl Iterator<Item = String> {
+    pub fn failures(&self) -> impl Iterator<Item = String> {
         self.outcomes.iter().filter_map(|outcome| {
             let reason = outcome.failure.as_ref()?.lines().next().unwrap_or_default();
             Some(format!("{} failed in \"{}\": {reason}", outcome.server, self.title()))
@@ -401,8 +403,17 @@ impl Report {
         let mut all = Self::default();
         for path in paths {
             let read = || anyhow::Ok(serde_json::from_slice(&fs::read(path)?)?);
-            let Self { mut setting, servers, kubernetes, speed, footprint, large, never_stops, bad_machines } =
-                read().map_err(|error| anyhow!("--merge {}: {error}", path.display()))?;
+            let Self {
+                mut setting,
+                servers,
+                kubernetes,
+                speed,
+                footprint,
+                large,
+                never_stops,
+                bad_machines,
+                recipes,
+            } = read().map_err(|error| anyhow!("--merge {}: {error}", path.display()))?;
             if !all.servers.is_empty() && all.servers != servers {
                 let (path, expected) = (path.display(), &all.servers);
                 bail!("--merge {path}: its servers are {servers:?}, not {expected:?}");
@@ -416,6 +427,7 @@ impl Report {
             add(&mut all.large, large);
             add(&mut all.never_stops, never_stops);
             add(&mut all.bad_machines, bad_machines);
+            add(&mut all.recipes, recipes);
         }
         Ok(all)
     }
@@ -433,6 +445,7 @@ impl Report {
             failed(large),
             failed(never_stops),
             failed(bad_machines),
+            failed(&self.recipes),
         ]
         .concat();
         let failed = rows.iter().filter(|failed| **failed).count();
@@ -448,12 +461,13 @@ impl Report {
     }
 
     pub fn markdown(&self) -> String {
-        let bad_machines = Some(self.endurance()).filter(|table| !table.rows.is_empty());
-        let bad_machines = bad_machines.map(|table| table.markdown()).unwrap_or_default();
-        format!("{}\n{}{bad_machines}", self.setting.join(" "), self.markdown_tables())
+        let apart =
+            [self.endurance(), recipes::table(self)].into_iter().filter(|table| !table.rows.is_empty());
+        let apart: String = apart.map(|table| table.markdown()).collect();
+        format!("{}\n{}{apart}", self.setting.join(" "), self.markdown_tables())
     }
 
-    /// All tables but [`Self::endurance`], which the manual shows apart.
+    /// All tables but [`Self::endurance`] and [`recipes::table`], which the manual shows apart.
     pub fn markdown_tables(&self) -> String {
         let tables = [
             self.rates(),
@@ -484,7 +498,7 @@ impl Report {
     }
 
     /// The heads for [`Row::compare`].
-    fn compared_heads(&self, unit: &str, ratio: &str) -> Vec<String> {
+    pub fn compared_heads(&self, unit: &str, ratio: &str) -> Vec<String> {
         let others = self.servers.iter().filter(|server| *server != QUORATE);
         self.heads(unit).into_iter().chain(others.map(|other| format!("{ratio}, {other} = 1"))).collect()
     }

@@ -18,6 +18,7 @@ fn every_row_of_the_benchmark_works() -> Result<()> {
             "put 256 B, 1 client",
             "kill -9 of the leader",
             "stalls of 10 s",
+            "a queue with 500 consumers, 1 member: jobs per second",
         ],
     );
     Ok(())
