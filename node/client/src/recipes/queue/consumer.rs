@@ -169,8 +169,13 @@ impl Queue {
         Search { seat, place, joins, looked }: &mut Search,
         waits: bool,
     ) -> Result<Option<Claim>> {
+        let mut has_lost = false;
         loop {
             let mut look = self.look(seat, joins.then_some(&mut *place), looked.take()).await?;
+            // If the losers of a race tried again at once, a steady flow of jobs would keep all consumers racing.
+            if std::mem::take(&mut has_lost) && matches!(look.standing, Some(Standing::Behind(_))) {
+                look.free.clear();
+            }
             if look.free.is_empty() {
                 if !waits {
                     return Ok(None);
@@ -188,10 +193,11 @@ impl Queue {
                     Some(Standing::First) => look.free = self.await_jobs(seat, &look).await?,
                 }
             }
-            if !look.free.is_empty()
-                && let Some(claim) = self.claim(seat, place, &look.free).await?
-            {
-                return Ok(Some(claim));
+            if !look.free.is_empty() {
+                if let Some(claim) = self.claim(seat, place, &look.free).await? {
+                    return Ok(Some(claim));
+                }
+                (has_lost, *joins) = (true, waits);
             }
         }
     }
