@@ -189,7 +189,7 @@ fn losses(report: &Report) -> Table {
     table_of_losses("Where etcd was better", rows)
 }
 
-fn table_of_losses(title: &str, rows: Vec<Vec<String>>) -> Table {
+pub fn table_of_losses(title: &str, rows: Vec<Vec<String>>) -> Table {
     Table {
         title: title.into(),
         explanation: if rows.is_empty() {
@@ -204,7 +204,7 @@ fn table_of_losses(title: &str, rows: Vec<Vec<String>>) -> Table {
     }
 }
 
-fn loss<T>(row: &Row<T>, name: &str, figure: impl Fn(&T) -> f64, better: Better) -> Option<Vec<String>> {
+pub fn loss<T>(row: &Row<T>, name: &str, figure: impl Fn(&T) -> f64, better: Better) -> Option<Vec<String>> {
     let etcd = row.outcomes.first()?.spread(&figure)?.median;
     let ours = row.outcomes.last()?.spread(&figure)?.median;
     let is_worse = match better {
