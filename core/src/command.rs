@@ -12,6 +12,7 @@ use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::cluster::lineage::LineageStep;
 use crate::command::limit::Limit;
 use crate::kv::auth::{AuthChange, AuthError};
+use crate::kv::quota::{Exceeded, QuotaChange};
 use crate::types::entry::ChangeError;
 use crate::types::{LeaseId, LogId, MemberId, Revision};
 use crate::v2;
@@ -62,6 +63,8 @@ pub enum Command {
     Lineage(LineageStep),
     /// An operator raises the feature level of the cluster, and gives up the return to an earlier release.
     FinalizeUpgrade(FeatureLevel),
+    /// Changes the quota of a prefix, or the periods of all quotas.
+    Quota(QuotaChange),
 }
 
 impl Command {
@@ -73,7 +76,7 @@ impl Command {
         if !later_release::positions(self).is_empty() {
             return later_release::LEVEL;
         }
-        FeatureLevel::FIRST
+        if matches!(self, Self::Quota(_)) { FeatureLevel::QUOTAS } else { FeatureLevel::FIRST }
     }
 }
 
@@ -235,7 +238,7 @@ pub enum Reply {
         /// The alarm that was raised or disarmed, if any.
         alarms: Vec<Alarm>,
     },
-    /// The reply to a member's announcement about itself, and to an [`ImportStep`].
+    /// The reply to a member's announcement about itself, to an [`ImportStep`], and to a [`QuotaChange`].
     Published,
     /// The result of a change to the v2 tree. An expiry without expired nodes has no event.
     V2(Result<Option<Arc<v2::Event>>, v2::Error>),
@@ -383,6 +386,9 @@ pub enum RequestError {
     UpgradeNotFinalized,
     /// The request would add data beyond the quota, or while the alarm NOSPACE is raised.
     NoSpace,
+    /// The request would exceed the quota of a prefix.
+    #[from]
+    QuotaExceeded(Arc<Exceeded>),
     /// The alarm CORRUPT is raised.
     Corrupt,
     /// This member knows no leader that could serve the request.

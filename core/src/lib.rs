@@ -86,6 +86,7 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn core::fmt::Debug)] = named_constants! {
     crate::kv::mvcc::deletion => PIECE_KEYS_MAX;
     crate::kv::mvcc::index_log => SORTED_BYTES_MAX;
     crate::kv::mvcc::txn => APPLY_READ_BYTES;
+    crate::kv::quota => PERIOD_MAX_S;
     crate::command => COMMAND_BYTES COMMAND_KEYS_MAX LEASE_TTL_MAX_S TXN_DEPTH_MAX;
     crate::consensus::durability => OUTSTANDING_WRITES_MAX WAITING_MESSAGES_MAX;
     crate::consensus::proposal => PENDING_TIMEOUTS_MAX;

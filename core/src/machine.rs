@@ -14,6 +14,7 @@ mod imported;
 mod leases;
 mod opening;
 mod previous;
+mod quotas;
 mod rescue;
 mod size;
 mod tables;
@@ -252,10 +253,19 @@ impl<R: StateReader> Machine<R> {
         self.applier.applied
     }
 
-    /// The cluster's time as of the last command that carried one, and the time when the next node of the v2
-    /// tree expires.
-    pub(crate) fn v2_times(&self) -> (WallMs, Option<WallMs>) {
-        (self.applier.v2.space().time(), self.applier.v2.next_expiry())
+    /// The cluster's time as of the last command that carried one.
+    pub(crate) fn time(&self) -> WallMs {
+        self.applier.v2.space().time().max(self.applier.ledger.time)
+    }
+
+    /// The cluster's time at which the next node of the v2 tree expires.
+    pub(crate) fn v2_end(&self) -> Option<WallMs> {
+        self.applier.v2.next_expiry()
+    }
+
+    /// The cluster's time at which the period of a quota must begin or end.
+    pub(crate) const fn quota_tick(&self) -> Option<WallMs> {
+        self.applier.ledger.next_tick
     }
 
     /// The announcement that this member must make if the level that it last announced differs from the

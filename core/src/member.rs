@@ -186,6 +186,6 @@ pub fn open<R: StateReader>(
         );
         log.lose_state();
     }
-    log.remember(machine.v2_times().0, machine.view().state_size());
+    log.remember(machine.time(), machine.view().state_size());
     (log, StateHalf::new(machine, &settings, state, now))
 }

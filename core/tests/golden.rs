@@ -18,6 +18,7 @@ use quorate_core::consensus::{
 };
 use quorate_core::kv::auth::{AuthChange, Permission, PermissionKind};
 use quorate_core::kv::lease::{LeaseCall, LeaseTime};
+use quorate_core::kv::quota::{Quota, QuotaChange, Rate};
 use quorate_core::member::Rows;
 use quorate_core::storage::codec::{self, FRAME_HEADER, FrameError};
 use quorate_core::storage::{Position, Table};
@@ -189,6 +190,7 @@ fn command_number(command: &Command) -> u8 {
         Command::Import(_) => 16,
         Command::Lineage(_) => 17,
         Command::FinalizeUpgrade(_) => 18,
+        Command::Quota(_) => 19,
     }
 }
 
@@ -532,7 +534,17 @@ fn commands() -> Vec<Command> {
     .into_iter()
     .chain(lineage_commands())
     .chain([Command::FinalizeUpgrade(FeatureLevel(2))])
+    .chain([QuotaChange::Set(quota()), QuotaChange::Tick].map(Command::Quota))
     .collect()
+}
+
+fn quota() -> Quota {
+    Quota {
+        prefix: "a/".into(),
+        bytes: Some(300),
+        keys: None,
+        written: Some(Rate { bytes: 7, period_s: 60 }),
+    }
 }
 
 fn lineage_commands() -> Vec<Command> {

@@ -1,9 +1,12 @@
-//! A file with users and roles, for `quorate auth apply` and `--users-file`. docs/guides/users.md has its format.
+//! A file with users, roles and quotas, for `quorate auth apply` and `--users-file`. docs/guides/users.md has its format.
 
-use crate::client::requests::prefix_end;
+use crate::{client::requests::prefix_end, quota::Limits};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use quorate_config::text_file::{self, TEXT_BYTES_MAX};
-use quorate_web::proto::authpb::{Permission, permission::Type};
+use quorate_web::proto::{
+    authpb::{Permission, permission::Type},
+    quoratepb::Quota,
+};
 use serde::Deserialize;
 use std::{collections::BTreeMap, path::Path};
 
@@ -17,6 +20,8 @@ pub struct Accounts {
     pub users: BTreeMap<String, User>,
     /// Includes the role root, without permissions.
     pub roles: BTreeMap<String, Vec<Permission>>,
+    /// A quota without limits is to be removed.
+    pub quotas: Vec<Quota>,
 }
 
 /// A user in the file.
@@ -38,6 +43,8 @@ struct Text {
     users: BTreeMap<String, User>,
     /// For each role, the access by prefix.
     roles: BTreeMap<String, BTreeMap<String, String>>,
+    /// By prefix.
+    quotas: BTreeMap<String, Limits>,
 }
 
 impl Accounts {
@@ -80,7 +87,10 @@ impl Accounts {
                 "the password in {file} has more than {PASSWORD_BYTES_MAX} bytes: shorten it"
             );
         }
-        Ok(Self { users, roles })
+        let quota = |(prefix, limits): (&String, &Limits)| {
+            limits.of_prefix(prefix.as_bytes()).with_context(|| format!("the quota of {prefix:?}"))
+        };
+        Ok(Self { users, roles, quotas: text.quotas.iter().map(quota).collect::<Result<_>>()? })
     }
 }
 

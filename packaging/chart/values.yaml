@@ -29,10 +29,10 @@ persistence:
 # Whether the claims stay. With Delete, the data is lost together with the release or the member.
 persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
 
-# Without a retention, the history grows until a client compacts it.
+# The history that is kept. With the retention 0, it grows until a client compacts it or the disk is full.
 autoCompaction:
   mode: periodic # or revision
-  retention: "" # a duration such as 1h, or a number of revisions
+  retention: 1h # a duration such as 1h, or a number of revisions
 
 # `secretName` or `certManager.enabled` turns TLS on. Decide this before the installation.
 tls:
@@ -50,6 +50,7 @@ auth:
   secretName: "" # a secret with one password for each user, under its name. It must have the key `root`
   users: {} # such as {ann: {roles: [web]}, robot: {roles: [web], certificateOnly: true}}
   roles: {} # access by prefix, such as {web: {web/: readwrite, shared/: read}}
+  quotas: {} # limits by prefix, such as {web/: {bytes: 100MiB, keys: 10000, written: 10MiB/1m}}
 
 # Encrypts the data and the backup.
 encryption:

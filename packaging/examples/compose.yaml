@@ -13,6 +13,7 @@ x-member: &member
     start_period: 30s
 
 x-environment: &environment
+  ETCD_AUTO_COMPACTION_RETENTION: 1h
   ETCD_DATA_DIR: /var/lib/quorate
   ETCD_INITIAL_CLUSTER: a=http://a:2380,b=http://b:2380,c=http://c:2380
   ETCD_INITIAL_CLUSTER_TOKEN: compose

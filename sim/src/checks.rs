@@ -21,6 +21,7 @@ pub mod locks;
 pub mod monitoring;
 pub mod operators;
 pub mod power_cut;
+pub mod prefix_quotas;
 pub mod progress;
 pub mod quota;
 pub mod rebuild;
@@ -57,6 +58,7 @@ fn all(world: &World) -> Vec<Box<dyn Check>> {
         Box::<monitoring::MonitoringChecks>::default(),
         Box::<operators::OperatorChecks>::default(),
         Box::<power_cut::PowerCutCheck>::default(),
+        Box::<prefix_quotas::PrefixQuotaCheck>::default(),
         Box::<progress::ProgressChecks>::default(),
         Box::<quota::QuotaCheck>::default(),
         Box::<rebuild::RebuildChecks>::default(),

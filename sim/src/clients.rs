@@ -19,6 +19,7 @@ pub mod locks;
 pub mod logins;
 pub mod misuse;
 pub mod operators;
+pub mod quotas;
 pub mod requests;
 pub mod responses;
 pub mod rpc;

@@ -218,6 +218,43 @@ export const claims = {
     await remove('queues/team/');
   },
 
+  async 'a queue shows its delayed jobs and its dead letters'() {
+    const run = (...words) => once(quorate('queue', ...words), 'exit');
+    for (const name of ['spam', 'retry']) {
+      await run('push', `team/${name}`, `poison of ${name}`);
+      await run('pop', `team/${name}`, '--max-attempts=1', '--', 'false');
+    }
+    await run('push', 'team/retry', 'later', '--delay=3600');
+    const page = await open('queues');
+    await sees(page, '1 job, 0 claimed, 1 delayed.');
+    await sees(page, 'poison of spam');
+    assert.equal(await page.getByText('1 dead letter', { exact: true }).count(), 2);
+    await inspect(page, 'dead-letters');
+    const { kvs } = await call('v3/kv/range', {
+      key: base64('queues/team/'),
+      range_end: base64('queues/team0'),
+    });
+    for (const { lease } of kvs.filter((kv) => kv.lease)) await call('v3/lease/revoke', { ID: lease });
+    await remove('queues/team/');
+  },
+
+  async 'the cluster page shows the use of each quota'() {
+    const run = (...words) => once(quorate('quota', ...words), 'exit');
+    await run('set', 'team-a/', '--bytes=1MiB', '--keys=2', '--written=1KiB/1h');
+    await run('set', '<b>team-b/', '--keys=1000');
+    for (const key of ['team-a/1', 'team-a/2']) await put(key, 'x'.repeat(350));
+    const page = await open('cluster');
+    for (const text of ['2 of 2', 'of 1 MiB', '844 B of 1 KiB in 1 h']) {
+      await sees(page.getByRole('row', { name: /team-a/ }), text);
+    }
+    await sees(page.getByRole('row', { name: '<b>team-b/' }), '0 of 1,000');
+    await inspect(page, 'quotas');
+    await follow(page, 'team-a/');
+    await sees(page, '2 keys');
+    for (const prefix of ['team-a/', '<b>team-b/']) await run('delete', prefix);
+    await remove('team-a/');
+  },
+
   async 'a lease is revoked after a confirmation that names its keys'() {
     const page = await open('leases');
     const row = page.getByRole('row', { name: /sessions/ });

@@ -267,6 +267,7 @@ metrics:
   prometheus_answers_each_query_of_the_dashboard_and_of_the_alerts:
     [quorate_verdict_level, quorate_verdict_finding, quorate_verdict_upgrade_open]
   metrics_count_refused_requests_by_limit: [quorate_requests_refused_total]
+  only_root_sets_quotas_and_users_see_their_own: [quorate_prefix_quota_used, quorate_prefix_quota_limit]
   a_client_that_floods_a_member_does_not_block_small_puts_of_others: [quorate_requests_delayed_total]
   the_metrics_file_shows_times_and_failures:
     [quorate_backup_changes_saved_until_timestamp_seconds, quorate_backup_snapshot_timestamp_seconds,

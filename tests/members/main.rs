@@ -13,6 +13,7 @@ mod hostile;
 mod leader_changes;
 mod logs;
 mod member_certificates;
+mod quotas;
 mod secured;
 mod start;
 mod users_file;

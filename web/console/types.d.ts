@@ -59,7 +59,21 @@ interface Cluster {
   compact_revision: number;
   keys: number;
   members: ClusterMember[];
+  quotas: QuotaUsage[];
   verdict: Verdict;
+}
+
+interface QuotaUsage {
+  prefix: string;
+  bytes: Share;
+  keys: Share;
+  written: Share;
+  period_s: number;
+}
+
+interface Share {
+  used: number;
+  limit: number | null;
 }
 
 interface Verdict {

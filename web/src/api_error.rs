@@ -5,7 +5,7 @@ use crate::{options::METADATA_BYTES, url::NO_UNIX_PEERS};
 use actix_web::http::StatusCode;
 use quorate_core::{
     command::{RequestError, SizeLimit},
-    kv::auth::AuthError,
+    kv::{auth::AuthError, quota::PERIOD_MAX_S},
 };
 use std::{borrow::Cow, time::Duration};
 use tonic::{
@@ -40,6 +40,8 @@ pub enum ApiError {
     BadMemberUrls,
     /// A peer URL of a member names a Unix socket. etcd accepts such URLs.
     UnixPeerUrl,
+    /// A quota has written bytes without a valid period, or a period without them.
+    BadQuotaPeriod,
     /// A `RangeStream` asks for another order than that of the keys.
     StreamSorted,
     /// A `RangeStream` filters by revision.
@@ -228,6 +230,12 @@ impl ApiError {
             }
             Self::BadMemberUrls => reply(InvalidArgument, "etcdserver: given member URLs are invalid"),
             Self::UnixPeerUrl => reply(InvalidArgument, NO_UNIX_PEERS),
+            Self::BadQuotaPeriod => reply(
+                InvalidArgument,
+                format!(
+                    "a limit for written bytes needs a period of 1 to {PERIOD_MAX_S} s, and a period needs a limit"
+                ),
+            ),
             Self::StreamSorted => reply(Unimplemented, "RangeStream does not support custom sort orders"),
             Self::StreamFiltered => reply(Unimplemented, "RangeStream does not support revision filters"),
             Self::WatchCanceled => reply(Cancelled, "etcdserver: watch canceled"),
@@ -368,6 +376,9 @@ fn of_request(error: &RequestError) -> ErrorReply {
             "the request needs a feature of the new release: upgrade all members, then run `quorate upgrade finalize`",
         ),
         RequestError::NoSpace => reply(ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
+        RequestError::QuotaExceeded(exceeded) => {
+            reply(ResourceExhausted, format!("{}: {exceeded}", of_request(&RequestError::NoSpace).text))
+        }
         RequestError::Corrupt => reply(DataLoss, "etcdserver: corrupt cluster"),
         RequestError::NoLeader => reply(Unavailable, "etcdserver: no leader"),
         RequestError::NotLeader => reply(FailedPrecondition, "etcdserver: not leader"),
@@ -427,7 +438,8 @@ fn of_auth(error: AuthError) -> ErrorReply {
 mod tests {
     use super::*;
     use quorate_core::command::limit::Limit;
-    use std::{collections::BTreeSet, fmt::Write as _};
+    use quorate_core::kv::quota::{Exceeded, ExceededLimit};
+    use std::{collections::BTreeSet, fmt::Write as _, sync::Arc};
 
     /// Returns the error after this one in a chain of all errors, so that a new variant does not compile
     /// until it is tested.
@@ -456,7 +468,10 @@ mod tests {
             RequestError::TooManyLearners => RequestError::BadLeaderTransferee,
             RequestError::BadLeaderTransferee => RequestError::UpgradeNotFinalized,
             RequestError::UpgradeNotFinalized => RequestError::NoSpace,
-            RequestError::NoSpace => RequestError::Corrupt,
+            RequestError::NoSpace => {
+                Arc::new(Exceeded { prefix: "team/".into(), limit: ExceededLimit::Keys(100) }).into()
+            }
+            RequestError::QuotaExceeded(_) => RequestError::Corrupt,
             RequestError::Corrupt => RequestError::NoLeader,
             RequestError::NoLeader => RequestError::NotLeader,
             RequestError::NotLeader => RequestError::LeaderChanged,

@@ -24,7 +24,12 @@ mod server_context;
 mod service;
 pub mod url;
 
-pub use api::console::{CONSOLE_ENDPOINTS, sampler::keep_samples, size::size_text};
+pub use api::console::{
+    CONSOLE_ENDPOINTS,
+    quotas::{QuotaRow, Share},
+    sampler::keep_samples,
+    size::size_text,
+};
 pub use api::grpc;
 pub use api::grpc::{ResponseBody, Routes};
 pub use api::http::middleware::handle_http;

@@ -374,6 +374,10 @@ impl<B: Backend> Service<B> {
         let mut step = step.with_keys(Keys::of_command(&command));
         // The backend rejects a forbidden write at once, so that needs no work and no place.
         let is_allowed = || self.backend.current().check_may(call.context.caller, &command).is_ok();
+        let is_over_quota = self.backend.current().check_quotas(&command).is_err() && is_allowed();
+        if is_over_quota && let Err(error) = Box::pin(self.confirm_quota(&command, call)).await {
+            return step.end(Err(error), Outcome::of_reply);
+        }
         let sizes =
             (command.reads_values() && is_allowed()).then(|| self.backend.current().check_sizes(&command));
         let [kept_bytes, compared_bytes] = sizes.and_then(Result::ok).unwrap_or_default();
@@ -401,6 +405,14 @@ impl<B: Backend> Service<B> {
         step.timeline = Some(timeline);
         step.revision = result.as_ref().ok().and_then(Reply::revision);
         step.end(result, Outcome::of_reply)
+    }
+
+    /// This member may lack a delete or a higher quota that another one has acknowledged, so it asks the leader first.
+    async fn confirm_quota(&self, command: &Command, call: &Call) -> Result<(), RequestError> {
+        let view =
+            self.backend.view(Consistency::Linearizable, call.context, &mut Timeline::default()).await?;
+        view.check_may(call.context.caller, command)?;
+        view.check_quotas(command)
     }
 
     /// Without a leader, the line hardly moves. Then a write times out as in etcd, and is never proposed.

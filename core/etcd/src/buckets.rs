@@ -63,6 +63,9 @@ impl Bucket {
     }
 }
 
+/// The row of [`Bucket::Meta`] with the quotas of prefixes. etcd and earlier releases ignore it.
+pub(super) const QUOTAS: &[u8] = b"quorateQuotas";
+
 pub(super) type Row = (Vec<u8>, Vec<u8>);
 
 /// The rows of a bucket after the key `after`, in key order. There are none for [`Bucket::Key`], which is
@@ -266,7 +269,14 @@ fn meta<R: StateReader>(view: &View<R>, versions: &Versions) -> Vec<Row> {
             ("scheduledCompactRev".into(), compacted),
         ]);
     }
+    rows.extend(quotas(view).map(|quotas| (QUOTAS.into(), quotas)));
     rows
+}
+
+/// All quotas, if there are any.
+pub(super) fn quotas<R: StateReader>(view: &View<R>) -> Option<Vec<u8>> {
+    let quotas = Vec::from_iter(view.quotas().iter());
+    (!quotas.is_empty()).then(|| postcard::to_allocvec(&quotas).expect("numbers can always be encoded"))
 }
 
 #[cfg(test)]

@@ -12,9 +12,10 @@ use alloc::{
     vec::Vec,
 };
 use bytes::Bytes;
-use quorate_core::command::{Alarm, AlarmKind};
+use quorate_core::command::{Alarm, AlarmKind, SizeLimit};
 use quorate_core::kv::auth::{Auth, AuthRevision, Permission, PermissionKind, User, UserId};
 use quorate_core::kv::lease::Lease;
+use quorate_core::kv::quota::Quota;
 use quorate_core::machine::View;
 use quorate_core::storage::StateReader;
 use quorate_core::storage::protobuf::{Field, fields};
@@ -23,12 +24,14 @@ use quorate_core::v2::{EtcdStore, NodeChanges};
 
 const USERS_AND_ALARMS: [Bucket; 4] = [Bucket::Alarm, Bucket::Auth, Bucket::AuthRoles, Bucket::AuthUsers];
 
-/// Encodes the rows that a snapshot has for users, roles and alarms.
+/// Encodes the rows that a snapshot has for users, roles and alarms. The quotas follow, if there are any.
 #[must_use]
 pub fn users_and_alarms<R: StateReader>(view: &View<R>) -> Vec<u8> {
     let versions = Versions { cluster: String::new(), storage: String::new() };
     let tables = USERS_AND_ALARMS.map(|bucket| Vec::from_iter(buckets::rows(view, bucket, None, &versions)));
-    postcard::to_allocvec(&tables).expect("bytes can always be encoded")
+    let mut encoded = postcard::to_allocvec(&tables).expect("bytes can always be encoded");
+    encoded.extend(buckets::quotas(view).unwrap_or_default());
+    encoded
 }
 
 /// The contents of a database, except its keys.
@@ -53,6 +56,8 @@ pub struct EtcdState {
     pub(super) roles: Vec<(String, Vec<Permission>)>,
     pub(super) users: Vec<(String, User)>,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
+    /// The limits for prefixes, which only snapshots of Quorate have.
+    pub quotas: Vec<Quota>,
     /// The rows of the bucket `quorate`, which only snapshots of Quorate have.
     pub v2_rows: BTreeMap<Bytes, Bytes>,
 }
@@ -76,6 +81,7 @@ impl EtcdState {
             roles: Vec::new(),
             users: Vec::new(),
             leases: BTreeMap::new(),
+            quotas: Vec::new(),
             v2_rows: BTreeMap::new(),
         };
         for found in database.buckets()? {
@@ -120,9 +126,10 @@ impl EtcdState {
         Auth::imported(self.is_auth_enabled, self.auth_revision, self.roles.clone(), self.users.clone())
     }
 
-    /// Replaces users, roles and alarms by the result of [`users_and_alarms`]. `None` if it is malformed.
+    /// Replaces users, roles, alarms and quotas by the result of [`users_and_alarms`]. `None` if it is malformed.
     pub fn replace_users_and_alarms(&mut self, encoded: &[u8]) -> Option<()> {
-        let tables: [Vec<(&[u8], &[u8])>; 4] = postcard::from_bytes(encoded).ok()?;
+        let (tables, quotas): ([Vec<(&[u8], &[u8])>; 4], _) = postcard::take_from_bytes(encoded).ok()?;
+        self.quotas = if quotas.is_empty() { Vec::new() } else { parse_quotas(quotas)? };
         (self.is_auth_enabled, self.users, self.roles, self.alarms) = Default::default();
         for (bucket, rows) in USERS_AND_ALARMS.into_iter().zip(tables) {
             rows.into_iter().try_for_each(|(key, value)| self.take(bucket, key, value))?;
@@ -199,6 +206,7 @@ impl EtcdState {
             (Bucket::Meta, b"consistent_index") => self.applied.index = LogIndex(long(value)?),
             (Bucket::Meta, b"term") => self.applied.term = Term(long(value)?),
             (Bucket::Meta, b"storageVersion") => self.storage_version = text(value)?,
+            (Bucket::Meta, buckets::QUOTAS) => self.quotas = parse_quotas(value)?,
             (Bucket::Cluster, b"clusterVersion") => self.cluster_version = text(value)?,
             // If the two rows differ, a compaction was interrupted. The import completes it.
             (Bucket::Meta, b"scheduledCompactRev" | b"finishedCompactRev") => {
@@ -230,6 +238,12 @@ impl EtcdState {
 
 fn text(bytes: &[u8]) -> Option<String> {
     String::from_utf8(bytes.to_vec()).ok()
+}
+
+fn parse_quotas(row: &[u8]) -> Option<Vec<Quota>> {
+    let quotas: Vec<Quota> = postcard::from_bytes(row).ok()?;
+    let fits = |quota: &Quota| SizeLimit::QUOTA_PREFIX.check(quota.prefix.len() as u64).is_ok();
+    quotas.iter().all(fits).then_some(quotas)
 }
 
 /// Parses hexadecimal digits.

@@ -190,6 +190,7 @@ impl Importer {
             alarms: &state.alarms,
             leases: &state.leases,
             auth: &state.auth(),
+            quotas: &state.quotas,
             v2_rows: &state.v2_rows,
         }))?;
         Ok(imported)

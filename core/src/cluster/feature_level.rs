@@ -28,8 +28,10 @@ pub struct FeatureLevel(pub u32);
 impl FeatureLevel {
     /// The level of the first release. Members of this level announce nothing.
     pub const FIRST: Self = Self(1);
+    /// Adds [quotas](crate::kv::quota) for prefixes.
+    pub const QUOTAS: Self = Self(2);
     /// The newest level that this release supports.
-    pub const NEWEST: Self = Self(1);
+    pub const NEWEST: Self = Self::QUOTAS;
 }
 
 impl Default for FeatureLevel {
@@ -67,6 +69,11 @@ pub struct FeatureLevels {
 }
 
 impl FeatureLevels {
+    /// The levels of a restored cluster whose data needs this level.
+    pub(crate) fn reached(cluster: FeatureLevel) -> Self {
+        Self { cluster, ..Self::default() }
+    }
+
     /// The newest level that members may use. It never falls.
     #[must_use]
     pub const fn cluster(&self) -> FeatureLevel {

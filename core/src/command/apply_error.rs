@@ -1,12 +1,13 @@
 //! Errors of applied commands.
 
 use super::{RequestError, SizeLimit};
-use crate::kv::auth::AuthError;
+use crate::kv::{auth::AuthError, quota::Exceeded};
+use alloc::sync::Arc;
 
 /// Errors that apply may return. Each follows from state and command alone, so it is equal on every member. A
 /// failed read from disk is not an error of this kind, because it is local: the other members may have
 /// applied the command successfully.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::From)]
+#[derive(Clone, PartialEq, Eq, Debug, derive_more::From)]
 pub enum ApplyError {
     /// Becomes [`RequestError::EmptyKey`].
     EmptyKey,
@@ -29,6 +30,9 @@ pub enum ApplyError {
     MemberNotFound,
     /// Becomes [`RequestError::NoSpace`].
     NoSpace,
+    /// Becomes [`RequestError::QuotaExceeded`].
+    #[from]
+    QuotaExceeded(Arc<Exceeded>),
     /// Becomes [`RequestError::Corrupt`].
     Corrupt,
     /// Becomes [`RequestError::Auth`].
@@ -49,6 +53,7 @@ impl From<ApplyError> for RequestError {
             ApplyError::LeaseExists => Self::LeaseExists,
             ApplyError::MemberNotFound => Self::MemberNotFound,
             ApplyError::NoSpace => Self::NoSpace,
+            ApplyError::QuotaExceeded(exceeded) => Self::QuotaExceeded(exceeded),
             ApplyError::Corrupt => Self::Corrupt,
             ApplyError::Auth(error) => Self::Auth(error),
         }

@@ -7,6 +7,7 @@
 
 use super::{Command, Op, Put};
 use crate::kv::auth::{Caller, UserId};
+use crate::kv::quota::QuotaChange;
 use crate::storage::codec::{self, FRAME_HEADER, FrameError};
 use crate::storage::compression::{self, Value};
 use crate::types::{LeaseId, WallMs};
@@ -70,7 +71,9 @@ pub fn encode_command(command: &Command) -> Bytes {
 #[must_use]
 pub fn encode_for(caller: Caller, command: &Command) -> Bytes {
     // The time must come first, because `stamp` expects it there.
-    let time = matches!(command, Command::V2(_) | Command::V2Guarded(_)).then_some(HeaderField::Time(None));
+    let needs_time =
+        matches!(command, Command::V2(_) | Command::V2Guarded(_) | Command::Quota(QuotaChange::Tick));
+    let time = needs_time.then_some(HeaderField::Time(None));
     let caller = match caller {
         Caller::User(user) | Caller::OldToken(user) => Some(HeaderField::Caller(user)),
         Caller::Anonymous | Caller::InvalidToken => None,
@@ -274,6 +277,7 @@ mod tests {
         Import(crate::command::ImportStep),
         Lineage(crate::cluster::lineage::LineageStep),
         FinalizeUpgrade(crate::cluster::feature_level::FeatureLevel),
+        Quota(QuotaChange),
         SetNode { path: String },
     }
 
@@ -314,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn only_v2_commands_are_stamped_and_only_once() {
+    fn only_commands_that_need_a_time_are_stamped_and_only_once() {
         let request = Request { path: NodePath::parse("/a").unwrap(), change: Change::Expire };
         let command = Command::V2(request);
         let open = encode_command(&command);

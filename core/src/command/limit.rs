@@ -55,6 +55,7 @@ limits! {
     UnappliedEntries => "unapplied-entries",
     UnappliedBytes => "unapplied-memory",
     Quota => "--quota-backend-bytes",
+    PrefixQuota => "prefix-quota",
     // Watches, leases, passwords and members.
     StreamWatches => "watches-per-stream",
     HubWatches => "watches-per-worker",

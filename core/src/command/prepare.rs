@@ -52,6 +52,7 @@ pub fn validate(command: &Command, txn_ops_max: usize) -> Result<(), RequestErro
         | Command::Auth(_)
         | Command::BumpRevision(_)
         | Command::Lineage(_)
+        | Command::Quota(_)
         | Command::Import(_) => Ok(()),
     }
 }
@@ -125,6 +126,7 @@ pub fn growth_bytes(command: &Command) -> u64 {
         | Command::Auth(_)
         | Command::BumpRevision(_)
         | Command::Lineage(_)
+        | Command::Quota(_)
         | Command::Import(_) => 0,
     }
 }

@@ -25,6 +25,11 @@ impl SizeLimit {
     /// The list of all members must fit into the answer to a member that joins.
     pub const PEER_URLS: Self =
         Self { what: "the peer URLs of a member", bytes: 16 << 10, advice: "use fewer or shorter URLs" };
+    /// A prefix is part of a key in the state store, and a label of metrics.
+    pub const QUOTA_PREFIX: Self =
+        Self { what: "the prefix of a quota", bytes: 1 << 10, advice: "use a shorter prefix" };
+    /// All quotas are one row in a snapshot, and one response.
+    pub const QUOTAS: Self = Self { what: "the quotas", bytes: 1 << 20, ..Self::USERS };
     /// A client may raise an alarm for any ID, and all alarms are one row.
     pub(crate) const ALARMS: Self =
         Self { what: "the alarms", bytes: 16 << 10, advice: "run `quorate alarm disarm`" };

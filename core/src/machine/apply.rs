@@ -26,6 +26,7 @@ use crate::kv::mvcc::recorder::Recorder;
 use crate::kv::mvcc::stop::Stop;
 use crate::kv::mvcc::store::Store;
 use crate::kv::mvcc::txn::{self, TxnWriter};
+use crate::kv::quota::ledger::Ledger;
 use crate::storage::{RowOp, StateReader, WriteBatch};
 use crate::types::entry::{Configuration, Entry, MemberHistory, Payload};
 use crate::types::{Incarnation, LogId, LogIndex, MemberId, RequestId, Revision, WallMs};
@@ -56,7 +57,7 @@ pub(super) struct Applier<R: StateReader> {
     pub store: Store<R>,
     pub index_log: IndexLog,
     /// The form of the values in the command that is being applied.
-    values: ValueForm,
+    pub values: ValueForm,
     pub applied: LogId,
     /// A hash over every applied entry and the rows it wrote.
     pub digest: RunningHash,
@@ -83,6 +84,7 @@ pub(super) struct Applier<R: StateReader> {
     pub has_new_history: bool,
     pub v2: SpaceWriter,
     pub auth: Arc<Auth>,
+    pub ledger: Ledger,
     /// `None` unless the state is from files and was not compared yet.
     pub import_check: Option<ImportCheck>,
     /// Rows since the last flush.
@@ -132,6 +134,7 @@ impl<R: StateReader> Applier<R> {
             has_new_history: false,
             v2,
             auth: Arc::new(tables.auth),
+            ledger: tables.ledger,
             import_check: tables.import_check,
             batch,
             row_keys: BytesMut::new(),
@@ -180,6 +183,7 @@ impl<R: StateReader> Applier<R> {
             lineage: Arc::clone(&self.lineage),
             v2: self.v2.space().clone(),
             auth: Arc::clone(&self.auth),
+            quotas: self.ledger.quotas.clone(),
             import_check: self.import_check.clone(),
             digest: self.digest,
             is_diverged: self.is_diverged,
@@ -192,6 +196,7 @@ impl<R: StateReader> Applier<R> {
     /// valid.
     pub fn take_batch(&mut self) -> (WriteBatch, tables::Applied) {
         self.index_log.flush(&mut self.batch);
+        self.ledger.flush(&mut self.batch);
         let mark =
             tables::Applied { applied: self.applied, revision: self.store.revision, chain: self.digest };
         (core::mem::take(&mut self.batch), mark)
@@ -246,7 +251,7 @@ impl<R: StateReader> Applier<R> {
                     Err(Stop::Failed(failed)) => return Err(Fatal(format!("entry {}: {failed}", entry.id))),
                 };
                 if let Some(observer) = &mut self.observer {
-                    observer.applied(entry.id.index, &command, reply.as_ref().err().copied());
+                    observer.applied(entry.id.index, &command, reply.as_ref().err().cloned());
                 }
                 Ok(needs_reply.then(|| (*request, reply.map_err(RequestError::from))))
             }
@@ -262,8 +267,14 @@ impl<R: StateReader> Applier<R> {
         self.check_alarms(command)?;
         self.auth.check_command(header.caller, command, self.store.lease_keys()).map_err(ApplyError::from)?;
         match command {
+            Command::V2(_) | Command::V2Guarded(_) => self.admit(command, &[])?,
+            Command::LeaseGrant(grant) => self.admit_lease(grant.lease, header.caller)?,
+            _ => {}
+        }
+        match command {
             Command::Put(put) => {
                 txn::check_put(&self.store, put)?;
+                self.admit(command, &[])?;
                 let reply = self.write(needs_reply, |writer| writer.put(put))?;
                 Ok(OpReply::Put(reply).into_reply())
             }
@@ -292,6 +303,7 @@ impl<R: StateReader> Applier<R> {
                 self.change_levels(|levels, members| levels.finalize(*level, members));
                 Ok(Reply::Published)
             }
+            Command::Quota(change) => Ok(self.change_quotas(change, header.time)),
             Command::Import(_) => Ok(Reply::Published),
         }
     }
@@ -301,6 +313,7 @@ impl<R: StateReader> Applier<R> {
         cost::check(&self.store, command, Older::AsNow)?;
         let path = txn::path(&self.store, request)?;
         txn::check(&self.store, request, &path)?;
+        self.admit(command, &path)?;
         let reply = self.write(needs_reply, |writer| writer.txn(request, &path))?;
         Ok(OpReply::Txn(reply).into_reply())
     }
@@ -550,7 +563,7 @@ impl<R: StateReader> Applier<R> {
         self.absorb_small(batch);
     }
 
-    fn absorb_small(&mut self, batch: WriteBatch) {
+    pub(super) fn absorb_small(&mut self, batch: WriteBatch) {
         for row in &batch.rows {
             match row {
                 RowOp::Put { key, value, .. } => {

@@ -125,6 +125,7 @@ impl<R: StateReader> Applier<R> {
         self.store.leases.iter().for_each(|(lease, _)| hash.encoded(&lease));
         self.auth.hash_into(&mut hash);
         self.v2.space().hash_into(&mut hash);
+        self.ledger.quotas.iter().for_each(|quota| hash.encoded(quota));
         hash
     }
 }

@@ -2,6 +2,7 @@
 
 use super::ImportCheck;
 use super::tables::{self, Applied};
+use crate::cluster::feature_level::{FeatureLevel, FeatureLevels};
 use crate::cluster::lineage::{Fork, Lineage};
 use crate::command::{Alarm, MemberAttributes};
 use crate::kv::auth::{Auth, write_changed};
@@ -9,6 +10,7 @@ use crate::kv::lease::Lease;
 use crate::kv::mvcc::{
     KeyValueRef, RunningHash, index::Version, index_log::IndexLog, row::Row, store::tombstone,
 };
+use crate::kv::quota::{Quota, ledger::Ledger};
 use crate::storage::{Table, WriteBatch, compression, revision_key};
 use crate::types::entry::Configuration;
 use crate::types::{LeaseId, LogId, MemberId, Revision, RevisionId};
@@ -40,6 +42,8 @@ pub struct Imported<'a> {
     pub leases: &'a BTreeMap<LeaseId, Lease>,
     /// The users and roles of the v3 API.
     pub auth: &'a Auth,
+    /// The limits for prefixes.
+    pub quotas: &'a [Quota],
     /// As from [`super::View::v2_rows`].
     pub v2_rows: &'a BTreeMap<Bytes, Bytes>,
 }
@@ -97,6 +101,11 @@ impl ImportWriter {
             batch.put(Table::Meta, key.clone(), row.clone());
         }
         write_changed(&Auth::default(), state.auth, batch);
+        if !state.quotas.is_empty() {
+            Ledger::write_imported(state.quotas, batch);
+            // An earlier release would ignore these rows, and accept writes that the other members reject.
+            tables::LEVELS.write(&FeatureLevels::reached(FeatureLevel::QUOTAS), batch);
+        }
         tables::write_format(batch);
         Applied { applied: state.applied, revision: state.revision, chain: RunningHash::default() }
             .write(batch);

@@ -73,6 +73,7 @@ impl<R: StateReader> Applier<R> {
         self.store.leases.counts.ended += 1;
         self.lease_changes.push(LeaseChange::Ended(id));
         self.write_small(|_, batch| tables::delete_lease(id, batch));
+        self.release_lease(id);
         Ok(())
     }
 }

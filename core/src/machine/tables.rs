@@ -9,6 +9,7 @@ use crate::kv::auth::{self, Auth};
 use crate::kv::lease::Lease;
 use crate::kv::mvcc::hash::RunningHash;
 use crate::kv::mvcc::index_log::Checkpoint;
+use crate::kv::quota::ledger::Ledger;
 use crate::storage::{Position, ReadFailed, StateReader, WriteBatch, rows};
 use crate::types::entry::Configuration;
 use crate::types::{LeaseId, LogId, MemberId, Revision, SnapshotId};
@@ -117,6 +118,7 @@ pub(super) struct Tables {
     pub is_diverged: bool,
     pub levels: FeatureLevels,
     pub auth: Auth,
+    pub ledger: Ledger,
     pub import_check: Option<ImportCheck>,
 }
 
@@ -153,6 +155,7 @@ impl Tables {
             is_diverged: DIVERGED.read(reader)?.unwrap_or_default(),
             levels: LEVELS.read(reader)?.unwrap_or_default(),
             auth: auth::read(reader)?,
+            ledger: Ledger::read(reader)?,
             import_check: IMPORT_CHECK.read(reader)?,
         })
     }

@@ -18,6 +18,7 @@ use crate::kv::mvcc::stop::Stop;
 use crate::kv::mvcc::store::{KeyBounds, Store};
 use crate::kv::mvcc::unread::resume;
 use crate::kv::mvcc::{EncodedKeyValue, Event, KvHash, Meter, OpCounts, Unread, at_once, read, sort, txn};
+use crate::kv::quota::{QuotaChange, Quotas};
 use crate::storage::{ReadFailed, StateReader};
 use crate::types::entry::Configuration;
 use crate::types::{KeyRange, LeaseId, LogId, MemberId, Revision};
@@ -55,6 +56,7 @@ pub struct View<R: StateReader> {
     pub(super) supported_level: FeatureLevel,
     pub(super) v2: Space,
     pub(super) auth: Arc<Auth>,
+    pub(super) quotas: Quotas,
     pub(super) import_check: Option<ImportCheck>,
 }
 
@@ -662,6 +664,10 @@ impl<R: StateReader> View<R> {
             }
             Command::Auth(AuthChange::GrantRole { .. } | AuthChange::GrantPermission { .. }) => {
                 SizeLimit::USERS.check(self.auth().bytes())?;
+            }
+            Command::Quota(QuotaChange::Set(quota)) => {
+                SizeLimit::QUOTA_PREFIX.check(quota.prefix.len() as u64)?;
+                SizeLimit::QUOTAS.check(self.quotas.bytes_with(quota))?;
             }
             Command::Alarm(change)
                 if change.active && !self.configuration().contains(change.alarm.member) =>

@@ -175,6 +175,8 @@ impl Display for ToLogHalf {
             Self::Synced(index) => write!(f, "synced {index}"),
             Self::V2End(Some(end)) => write!(f, "v2 node ends at {}ms", end.0),
             Self::V2End(None) => write!(f, "no v2 node ends"),
+            Self::QuotaTick(Some(due)) => write!(f, "quotas need a tick at {}ms", due.0),
+            Self::QuotaTick(None) => write!(f, "quotas need no tick"),
             Self::Send { to, message } => write!(f, "send to n{to}: {}", Said(message)),
             Self::SnapshotEnded(to) => write!(f, "snapshot to n{to} ended"),
             Self::Digest(message) => write!(f, "send to all: {message}"),

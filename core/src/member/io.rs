@@ -315,6 +315,8 @@ pub enum ToLogHalf {
     Synced(LogIndex),
     /// When the next node of the v2 tree expires, in cluster time.
     V2End(Option<WallMs>),
+    /// When the period of a quota must begin or end, in cluster time.
+    QuotaTick(Option<WallMs>),
     /// A message for another member, to be sent in the current term.
     Send {
         /// The other side of the transfer.

@@ -88,6 +88,8 @@ pub struct LogHalf {
     upgrade: Upgrade,
     is_stopping: bool,
     v2_expiry: V2Expiry,
+    /// The periods of quotas end as v2 nodes do.
+    quota_tick: V2Expiry,
     auto_compaction: AutoCompaction,
     /// The last bootstrap entry of a new log; `None` once entries of a leader follow. See
     /// [`MemberEvent::NoLongerFresh`].
@@ -154,6 +156,7 @@ impl LogHalf {
             upgrade: Upgrade::default(),
             is_stopping: false,
             v2_expiry: V2Expiry::default(),
+            quota_tick: V2Expiry::default(),
             fresh_to,
             // Empty, so that the first flush after the start reports the actual configuration.
             connected: Configuration::default(),
@@ -167,6 +170,7 @@ impl LogHalf {
         let consensus = if self.is_open { self.consensus.deadline() } else { Monotonic::NEVER };
         let ends = self.ends.as_ref().map_or(Monotonic::NEVER, |(at, _)| *at);
         let clocks = self.leases.deadline().min(self.v2_expiry.due()).min(self.auto_compaction.deadline());
+        let clocks = clocks.min(self.quota_tick.due());
         consensus.min(self.due.at()).min(self.reads.due()).min(clocks).min(ends)
     }
 
@@ -246,6 +250,7 @@ impl LogHalf {
         }
         self.expire(now, out);
         self.expire_v2(now, out);
+        self.tick_quotas(now, out);
         self.compact_history(now, out);
         self.check_invariants();
     }

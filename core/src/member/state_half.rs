@@ -122,6 +122,7 @@ pub struct StateHalf<R: StateReader> {
     unreported_bytes: usize,
     /// Last report to the log half of the time when the next v2 node expires.
     reported_v2_end: Option<WallMs>,
+    reported_quota_tick: Option<WallMs>,
     /// Last report to the log half of the cluster's feature level and of this member's due announcement.
     reported_level: (FeatureLevel, Option<LevelAnnouncement>),
     outgoing: Outgoing<R>,
@@ -199,6 +200,7 @@ impl<R: StateReader> StateHalf<R> {
             awaited: None,
             unreported_bytes: 0,
             reported_v2_end: None,
+            reported_quota_tick: None,
             reported_level: Default::default(),
             outgoing: Outgoing::new(settings.snapshot),
             incoming: Incoming::new(settings.snapshot, settings.index_bytes, state, now.monotonic),
@@ -299,6 +301,7 @@ impl<R: StateReader> StateHalf<R> {
         self.report_feature_level(out);
         self.report_when_due(now.monotonic, out);
         self.report_v2_end(out);
+        self.report_quota_tick(out);
         if is_large {
             // Clients may send the next large requests as soon as they have their responses. So the log half
             // must learn first that there is room for them.
@@ -608,8 +611,15 @@ impl<R: StateReader> StateHalf<R> {
         }
     }
 
+    fn report_quota_tick(&mut self, out: &mut Vec<StateEffect<R>>) {
+        let due = self.machine.quota_tick();
+        if core::mem::replace(&mut self.reported_quota_tick, due) != due {
+            out.push(StateEffect::Log(ToLogHalf::QuotaTick(due)));
+        }
+    }
+
     fn report_v2_end(&mut self, out: &mut Vec<StateEffect<R>>) {
-        let (_, end) = self.machine.v2_times();
+        let end = self.machine.v2_end();
         if self.reported_v2_end != end {
             self.reported_v2_end = end;
             out.push(StateEffect::Log(ToLogHalf::V2End(end)));

@@ -339,6 +339,7 @@ impl World {
                 | Command::LeaseExpire(_)
                 | Command::LeaseCheckpoint(_)
                 | Command::Auth(_)
+                | Command::Quota(_)
                 | Command::BumpRevision(_)
                 | Command::Lineage(_)
                 | Command::Import(_) => unreachable!("not drawn"),

@@ -20,6 +20,7 @@ mod leases;
 mod member;
 mod model;
 mod opening;
+mod quotas;
 mod releases;
 #[path = "../support/rows.rs"]
 mod rows;

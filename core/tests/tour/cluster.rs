@@ -3,6 +3,7 @@
 //! cause in the trace.
 
 use bytes::Bytes;
+use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::command::{Command, Put, Range, RequestError, prepare};
 use quorate_core::consensus::{Limits, Settings};
 use quorate_core::kv::auth::Caller;
@@ -94,6 +95,8 @@ impl Cluster {
     }
 
     fn with_log(machine: MachineLimits, hub: HubLimits, limits: Limits, sync: SyncLimits) -> Self {
+        // Members of the first level announce nothing, which keeps the traces short.
+        let machine = MachineLimits { feature_level: FeatureLevel::FIRST, ..machine };
         let mut cluster = Self {
             now: Duration::ZERO,
             processes: (1..=3).map(|id| (id, Process::default())).collect(),

@@ -41,7 +41,7 @@ pub use feature_gates::FeatureGates;
 pub use logs::{
     AuditSettings, LogFormat, LogOutput, LogRotation, LogSettings, MILLION, SpanSettings, parse_level,
 };
-pub use notation::parse_boolean;
+pub use notation::{parse_boolean, parse_size};
 
 use anyhow::{Result, bail, ensure};
 use discovery::Discovery;

@@ -66,6 +66,12 @@ pub(super) fn size<T: TryFrom<i128>>(text: &str) -> Result<T, ValueError> {
     number.saturating_mul(unit).try_into().map_err(|_| ValueError::Syntax)
 }
 
+/// Bytes as a whole number with an optional unit, as in the flags.
+#[must_use]
+pub fn parse_size(text: &str) -> Option<u64> {
+    size(text).ok()
+}
+
 pub(super) fn milliseconds(text: &str) -> Result<u64, ValueError> {
     count_of(Duration::from_millis(1), text)
 }

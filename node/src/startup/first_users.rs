@@ -6,25 +6,32 @@ use crate::{
     actors::MemberHandle,
     random,
 };
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail};
 use quorate_core::{
-    command::Command,
-    kv::auth::{Auth, AuthChange, Permission},
+    command::{Command, RequestError},
+    kv::{
+        auth::{Auth, AuthChange, Permission},
+        quota::QuotaChange,
+    },
     types::timeline::Timeline,
 };
 use quorate_web::{
     TOKEN_KEY_BYTES,
+    api_error::ApiError,
     backend::{Backend as _, Context},
-    grpc::auth::permission,
+    grpc::{auth::permission, quotas::quota},
+    proto::quoratepb::Quota,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tokio::{task::spawn_blocking, time::sleep};
 
 const PAUSE: Duration = Duration::from_millis(200);
+/// A new cluster can have quotas once all its founders have started. Without one, it serves clients after this time.
+const LEVEL_WAIT: Duration = Duration::from_secs(30);
 
 pub(super) fn read(file: &Path) -> Result<Accounts> {
     Accounts::read(file).with_context(|| format!("cannot use --users-file {}", file.display()))
@@ -37,6 +44,7 @@ pub(super) async fn create(backend: &MemberHandle, file: &Path, bcrypt_cost: u32
         return Ok(());
     }
     let accounts = read(file)?;
+    set_quotas(backend, &accounts.quotas).await?;
     let mut wanted = spawn_blocking(move || Wanted::of(accounts, bcrypt_cost)).await??;
     while let Some(change) = wanted.next_change(backend.current().auth()) {
         let command = Command::Auth(change.clone());
@@ -68,6 +76,36 @@ pub(super) async fn create(backend: &MemberHandle, file: &Path, bcrypt_cost: u32
     Ok(())
 }
 
+/// Must precede the users: once authentication is enabled, the member itself may set no quota.
+async fn set_quotas(backend: &MemberHandle, quotas: &[Quota]) -> Result<()> {
+    let given_up = Instant::now() + LEVEL_WAIT;
+    for wanted in quotas {
+        let wanted = quota(wanted.clone()).map_err(|error| anyhow!(error.reply().text))?;
+        let command = Command::Quota(QuotaChange::Set(wanted));
+        while let Err(error) =
+            backend.propose(command.clone(), Context::internal(None), &mut Timeline::default()).await
+        {
+            match error {
+                // Another member has done all of it.
+                RequestError::Auth(_) => return Ok(()),
+                RequestError::TooLarge(_) => {
+                    bail!("cannot use --users-file: {}", ApiError::from(error).reply().text)
+                }
+                RequestError::UpgradeNotFinalized if Instant::now() >= given_up => {
+                    tracing::warn!(
+                        target: "quorate",
+                        "the quotas of --users-file are not set, because the cluster has not reached the feature level \
+                         of this release. Start all members, and run `quorate upgrade finalize` and `quorate auth apply`"
+                    );
+                    return Ok(());
+                }
+                _ => sleep(PAUSE).await,
+            }
+        }
+    }
+    Ok(())
+}
+
 /// The content of the file. Without authentication, anybody may have changed its users and roles.
 struct Wanted {
     /// The hash of the password, and the roles.
@@ -77,7 +115,7 @@ struct Wanted {
 }
 
 impl Wanted {
-    fn of(Accounts { users, roles }: Accounts, bcrypt_cost: u32) -> Result<Self> {
+    fn of(Accounts { users, roles, .. }: Accounts, bcrypt_cost: u32) -> Result<Self> {
         let user = |(name, user): (String, User)| {
             let hash =
                 (!user.password.is_empty()).then(|| bcrypt::hash(&user.password, bcrypt_cost)).transpose();

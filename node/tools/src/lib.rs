@@ -23,6 +23,7 @@ mod new_member;
 mod offline;
 pub mod output;
 mod password;
+mod quota;
 mod recipes;
 mod recover;
 mod shadow;
@@ -95,6 +96,9 @@ enum ClientCommand {
     Recover(recover::Options),
     /// Show all members and the health of the cluster, with cause and next step
     Status(status::Options),
+    /// Limit the bytes, keys and writes of a prefix, so that teams can share a cluster
+    #[command(subcommand)]
+    Quota(quota::Request),
     /// Finalize an upgrade to a new release
     #[command(subcommand)]
     Upgrade(upgrade::Request),
@@ -200,6 +204,7 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
         ClientCommand::Backup(options) => Box::pin(backup::run(&connection.client().await?, options)).await,
         ClientCommand::Snapshot(request) => Box::pin(snapshot::run(&connection, request)).await,
         ClientCommand::Status(options) => Box::pin(status::run(&connection, options)).await,
+        ClientCommand::Quota(request) => quota::run(&connection.client().await?, request).await,
         ClientCommand::Upgrade(request) => upgrade::run(&connection.client().await?, request).await,
         ClientCommand::Shadow(options) => Box::pin(shadow::run(&connection.client().await?, &options)).await,
         ClientCommand::Migrate(options) => Box::pin(migrate::run(&connection, options)).await,

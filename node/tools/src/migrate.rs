@@ -123,12 +123,19 @@ fn go_back(root: &Path, flags: &Options) -> Outcome {
         drops_v2: flags.without_v2,
     };
     match way.go()? {
-        Some(WentBack { identity, term, revision, cluster_version }) => print_line(format_args!(
-            "{} now has the data of etcd {cluster_version}: member {} of cluster {}, term {term}, revision {revision}",
-            root.display(),
-            identity.member,
-            identity.cluster
-        ))?,
+        Some(WentBack { identity, term, revision, cluster_version, quotas }) => {
+            if quotas > 0 {
+                print_line(format_args!(
+                    "etcd has no quotas for prefixes, so they stay behind: {quotas} will no longer apply"
+                ))?;
+            }
+            print_line(format_args!(
+                "{} now has the data of etcd {cluster_version}: member {} of cluster {}, term {term}, revision {revision}",
+                root.display(),
+                identity.member,
+                identity.cluster
+            ))?;
+        }
         None => print_line(format_args!("completed the interrupted return to etcd in {}", root.display()))?,
     }
     let mut directories = format!("--data-dir={}", absolute(root)?.display());

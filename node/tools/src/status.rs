@@ -77,6 +77,7 @@ async fn look(connection: &Connection, client: &Client, console: &Console) -> Ov
         verdict: Verdict::of(Level::Unknown, kind, title, cause, next_step, Vec::new()),
         leader: None,
         members: Vec::new(),
+        quotas: Vec::new(),
     };
     match console.ask::<Overview>("cluster", &request).await {
         Ok(first) if first.leader.is_some() || client.members().len() == 1 => first,

@@ -12,8 +12,8 @@
 {{- end }}
 
 {{- with .Values.auth }}
-  {{- if and (or .users .roles) (not .secretName) }}
-    {{- fail "auth.users and auth.roles need auth.secretName, a secret with the password of root" }}
+  {{- if and (or .users .roles .quotas) (not .secretName) }}
+    {{- fail "auth.users, auth.roles and auth.quotas need auth.secretName, a secret with the password of root" }}
   {{- end }}
   {{- range $name, $user := .users }}
     {{- if eq $name "root" }}
@@ -32,6 +32,10 @@
 
 {{- if and (or (hasPrefix "/" .Values.backup.to) (hasPrefix "/" .Values.restore.from)) (not .Values.extraVolumeMounts) }}
   {{- fail "a directory in backup.to or restore.from needs a shared volume in extraVolumes and extraVolumeMounts" }}
+{{- end }}
+
+{{- if and (eq .Values.autoCompaction.mode "revision") (regexMatch "[hms]" (toString .Values.autoCompaction.retention)) }}
+  {{- fail "autoCompaction.mode=revision needs a number of revisions in autoCompaction.retention" }}
 {{- end }}
 
 {{- /* Only `helm upgrade` sees the running objects; `helm template` does not. */ -}}

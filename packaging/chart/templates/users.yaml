@@ -7,11 +7,16 @@
   {{- end }}
   {{- $_ := set $users $name $account }}
 {{- end }}
+{{- $file := dict "users" $users "roles" .Values.auth.roles }}
+{{- /* An earlier release rejects this key. */}}
+{{- with .Values.auth.quotas }}
+  {{- $_ := set $file "quotas" . }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 {{ include "quorate.metadata" (list . "-users") }}
 data:
-  users.yaml: | {{- dict "users" $users "roles" .Values.auth.roles | toYaml | nindent 4 }}
+  users.yaml: | {{- $file | toYaml | nindent 4 }}
 ---
 {{- /* The members create the first users. The long time limit lets this job for later changes wait for them. */}}
 {{- $args := list "auth" "apply" "/etc/quorate/users/users.yaml" "--command-timeout=2m" }}

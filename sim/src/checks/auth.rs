@@ -28,7 +28,7 @@ pub(crate) struct AuthChecks {
     rules: History,
     /// The verdict on every committed command.
     verdicts: BTreeMap<LogIndex, Verdict>,
-    /// Committed commands that members rejected for lack of permission.
+    /// Committed commands that members rejected for lack of permission, or because of a quota.
     pub(crate) denied: BTreeSet<LogIndex>,
     responses: Responses,
     /// The newest command that any member has applied.
@@ -113,7 +113,7 @@ impl AuthChecks {
     }
 
     pub fn on_decided(&mut self, index: LogIndex, refused: Option<&ApplyError>) {
-        if matches!(refused, Some(ApplyError::Auth(_))) {
+        if matches!(refused, Some(ApplyError::Auth(_) | ApplyError::QuotaExceeded(_))) {
             self.denied.insert(index);
         }
         self.decided = self.decided.max(index);

@@ -253,6 +253,10 @@ impl Call {
             "mvcc: database space exceeded" => {
                 (Code::ResourceExhausted, was_told(|error| matches!(error, Member::NoSpace)))
             }
+            // The check of quotas judges the decisions in the log.
+            text if text.starts_with("mvcc: database space exceeded: the quota of the prefix") => {
+                (Code::ResourceExhausted, cluster.outline.mix.quotas)
+            }
             "corrupt cluster" => (Code::DataLoss, was_told(|error| matches!(error, Member::Corrupt))),
             "the response was read too slowly, and its revision has been compacted; ask again" => {
                 // A member keeps the state from before its newest compaction, unless it is short of room.

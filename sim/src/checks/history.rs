@@ -29,7 +29,7 @@ pub struct Recorded {
 }
 
 /// The order of the committed log, in the types of the checker. `proposed`: the operation of each request.
-/// `denied`: entries that had no effect for lack of permission.
+/// `denied`: entries that had no effect for lack of permission, or because of a quota.
 pub fn witness(
     logs: &Invariants,
     proposed: &BTreeMap<RequestId, OpId>,
@@ -54,7 +54,10 @@ pub fn witness(
                 Step::NoSpace(no_space.values().any(|active| *active))
             }
             // The requests of operators are not in the history.
-            (_, Ok(Command::Alarm(_) | Command::Auth(_) | Command::FinalizeUpgrade(_))) => continue,
+            (
+                _,
+                Ok(Command::Alarm(_) | Command::Auth(_) | Command::FinalizeUpgrade(_) | Command::Quota(_)),
+            ) => continue,
             (Some(op), _) => Step::Operation(*op),
             (_, Ok(Command::LeaseExpire(expire))) => {
                 // The lease was revoked in the meantime. If it was granted again, the entry does not concern

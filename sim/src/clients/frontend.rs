@@ -129,6 +129,9 @@ impl Client {
 impl Frontend<'_> {
     pub fn begin(&mut self) {
         self.world.after(SECOND, ClientTimer::Monitor);
+        if self.world.outline.mix.quotas {
+            self.world.after(SECOND, ClientTimer::Ration);
+        }
         if self.world.outline.authenticates {
             self.world.after(self.accounts.first_pause(), ClientTimer::Authorize);
         }
@@ -158,6 +161,7 @@ impl Frontend<'_> {
             ClientTimer::WatchBroken { op } => self.on_stream_broken(op),
             ClientTimer::Order { member, op, order, identity } => self.on_order(member, op, order, identity),
             ClientTimer::Monitor => self.on_monitor(),
+            ClientTimer::Ration => self.on_ration(),
             ClientTimer::Authorize => self.on_authorize(),
             ClientTimer::Relief => self.on_relief(),
             ClientTimer::Disarm => self.on_disarm(),

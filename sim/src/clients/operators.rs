@@ -21,7 +21,7 @@ use quorate_web::api_error::ApiError;
 use quorate_web::backend::{Backend as _, Context};
 use quorate_web::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_web::proto::etcdserverpb::{self as pb, AlarmType};
-use quorate_web::proto::quoratepb::FinalizeRequest;
+use quorate_web::proto::quoratepb::{FinalizeRequest, Quota};
 use std::collections::BTreeMap;
 use tonic::Status;
 
@@ -45,6 +45,7 @@ pub(crate) enum Order {
     /// Downloads a snapshot, and checks it.
     Download,
     FinalizeUpgrade,
+    SetQuota(Quota),
     /// The method without its package, and the request.
     Rpc(&'static str, Vec<u8>),
 }
@@ -121,6 +122,7 @@ impl Frontend<'_> {
                 Order::Change(change) => change_members(channel, change).await,
                 Order::Disarm => disarm(channel).await,
                 Order::FinalizeUpgrade => finalize_upgrade(channel).await,
+                Order::SetQuota(quota) => set_quota(channel, quota).await,
                 Order::Download => {
                     download(channel, &backend).await.map(|()| Listed::new()).map_err(OrderError::from)
                 }
@@ -148,7 +150,7 @@ impl Frontend<'_> {
         let Some(member) = world.members.pick_alive(&mut world.rng) else { return };
         let revision = world.members.process(member).view.revision().0 / HASH_STEP * HASH_STEP;
         let mut processes = world.members.iter().filter_map(|host| host.process.as_ref());
-        let may_finalize = processes.all(|process| process.view.supported_level() > FeatureLevel::NEWEST);
+        let may_finalize = processes.all(|process| process.view.supported_level() > FeatureLevel::FIRST);
         let order = match world.rng.below(6) {
             5 if may_finalize => {
                 world.is_finalizing = true;
@@ -205,6 +207,11 @@ async fn change_members(channel: Channel, change: MembershipChange) -> OrderOutc
 async fn finalize_upgrade(channel: Channel) -> OrderOutcome {
     let request = FinalizeRequest { ignore_silent_members: true }.encode_to_vec();
     channel.send("/quoratepb.Upgrade/Finalize", request).await?.only().await?;
+    Ok(Listed::new())
+}
+
+async fn set_quota(channel: Channel, quota: Quota) -> OrderOutcome {
+    channel.send("/quoratepb.Quotas/Set", quota.encode_to_vec()).await?.only().await?;
     Ok(Listed::new())
 }
 

@@ -87,6 +87,8 @@ pub(crate) enum ClientTimer {
     },
     /// The operator asks a member about the cluster.
     Monitor,
+    /// The operator changes a quota.
+    Ration,
     /// The operator changes a user or a role.
     Authorize,
     /// The operator makes room in a full store, and later disarms the alarm.

@@ -65,6 +65,8 @@ checkers! {
         "While a quorum is connected, the cluster keeps a leader and serves requests, and members catch up.";
     Quota: "A member accepted a write beyond its quota",
         "Every member rejects a write for which its state store has no room.";
+    PrefixQuota: "The quota of a prefix was applied wrongly",
+        "Every member rejects exactly the writes that would exceed the quota of a prefix, and shows its true use.";
     Capacity: "A member needed more memory or disk space than its machine has",
         "A member rejects puts, declines a snapshot or stays behind before its machine is full.";
     Advice: "A shortage did not end, although the operator has followed the advice",

@@ -54,6 +54,8 @@ const MEASURING_PERMILLE: u64 = 300;
 
 /// How many of a thousand runs with the usual limits have slow machines.
 const SLOW_MACHINES_PERMILLE: u64 = 400;
+/// Of the runs that can have quotas.
+const QUOTAS_PERMILLE: u64 = 250;
 /// Faults are at most this many times further apart on slow machines.
 const STRETCH_MAX: u64 = 3;
 
@@ -140,7 +142,16 @@ pub fn schedule(seed: u64) -> Schedule {
     stall::draw(&mut schedule);
     schedule.faults.sort_by_key(|item| item.at_ms);
     slow_down(&mut schedule);
+    schedule.mix.quotas = has_quotas(&schedule);
     schedule
+}
+
+/// The model of quotas follows one log from its beginning, trusts the first member that applies an entry, and knows
+/// no users.
+fn has_quotas(schedule: &Schedule) -> bool {
+    let rots = schedule.faults.iter().any(|item| matches!(item.fault, Fault::MemoryRot(_)));
+    let fits = !rots && !schedule.authenticates && schedule.lost_quorum_ms.is_none();
+    fits && Rng::new(schedule.seed, Purpose::Client, u64::MAX - 1).permille(QUOTAS_PERMILLE)
 }
 
 /// Gives some runs slow machines. Tiny windows would let less through them than the clients write.

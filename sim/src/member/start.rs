@@ -336,7 +336,8 @@ pub fn open_machine(
 }
 
 /// The newest feature level of the release that the member starts with. In a run with upgrades, a member that began
-/// with the earlier release may change its release at each restart, until the operator finalizes the upgrade.
+/// with the earlier release may change its release at each restart, until the operator finalizes the upgrade. Other
+/// runs need the newest level only for quotas.
 fn feature_level(world: &World, member: usize, incarnation: Incarnation) -> FeatureLevel {
     if let Some(release) = world.release {
         return release;
@@ -344,8 +345,11 @@ fn feature_level(world: &World, member: usize, incarnation: Incarnation) -> Feat
     let mut rng = Rng::new(world.outline.seed, Purpose::Start, u64::MAX - 1 - member as u64);
     let began_later = rng.permille(400);
     let is_later = (1..incarnation.0).fold(false, |_, _| rng.permille(700));
-    let is_upgraded = world.parameters.upgrades && (world.is_finalizing || began_later || is_later);
-    FeatureLevel(FeatureLevel::NEWEST.0 + u32::from(is_upgraded))
+    let is_upgraded = match world.parameters.upgrades {
+        true => world.is_finalizing || began_later || is_later,
+        false => world.outline.mix.quotas,
+    };
+    if is_upgraded { FeatureLevel::NEWEST } else { FeatureLevel::FIRST }
 }
 
 /// The log continues from a received state, which replaces the older one. Reports a violation if the

@@ -7,6 +7,7 @@ use quorate_core::command::{Checkpointed, Command};
 use quorate_core::consensus::Configuration;
 use quorate_core::kv::auth::{AuthChange, Permission};
 use quorate_core::kv::mvcc::EncodedKeyValue;
+use quorate_core::kv::quota::QuotaChange;
 use quorate_core::types::{KeyRange, LogId, MemberId};
 use std::fmt::{Debug, Display};
 use std::time::Duration;
@@ -150,6 +151,8 @@ pub fn command(command: &Command) -> String {
         }
         Command::AnnounceLevel(level) => format!("n{} supports feature level {}", level.member, level.newest),
         Command::FinalizeUpgrade(level) => format!("finalize the upgrade to feature level {level}"),
+        Command::Quota(QuotaChange::Set(quota)) => format!("set {quota:?}"),
+        Command::Quota(QuotaChange::Tick) => "begin and end the periods of quotas".into(),
         Command::BumpRevision(bump) => format!("raise the revision by {}", bump.revisions),
         Command::Import(_) => "a step of an import".into(),
         Command::Lineage(LineageStep::Draw(..)) => "begin a new lineage".into(),

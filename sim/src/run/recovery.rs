@@ -384,7 +384,7 @@ fn release(facts: &Facts, founders: usize, upgrades: bool, rng: &mut Rng) -> Fea
         .collect();
     let may_return = announced.len() < founders;
     let is_later = upgrades && !(may_return && rng.permille(700));
-    FeatureLevel(FeatureLevel::NEWEST.0 + u32::from(is_later))
+    if is_later { FeatureLevel::NEWEST } else { FeatureLevel::FIRST }
 }
 
 /// The committed entries of the lost cluster that a survivor has.

@@ -32,6 +32,8 @@ pub struct Mix {
     pub lock_sessions: bool,
     /// The run has additional empty appends and failing leadership transfers.
     pub rare_messages: bool,
+    /// An operator sets quotas for prefixes of the shared keys.
+    pub quotas: bool,
 }
 
 impl Mix {

@@ -7,6 +7,7 @@ use super::start::Applying;
 use crate::engine::checker::Checker;
 use crate::engine::randomness::Rng;
 use quorate_core::cluster::auto_join::{Plan, graduation, is_beyond_repair, seat};
+use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::cluster::joining::Place;
 use quorate_core::cluster::lineage::NewLineage;
 use quorate_core::cluster::revisions::bump_of_recovery;
@@ -129,6 +130,8 @@ impl Disk {
 
     fn open_state_with(&self, log: &Recovered, limits: MachineLimits) -> State<MemoryStore> {
         let member = log.identity.member;
+        // No story needs a later level, whose announcements would change the course of every seed.
+        let limits = MachineLimits { feature_level: FeatureLevel::FIRST, ..limits };
         State::open(MachineSettings { member, incarnation: log.incarnation, limits }, self.store.clone())
             .expect("the disk works")
     }

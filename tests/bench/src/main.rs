@@ -13,6 +13,7 @@ mod maintenance;
 mod manual;
 mod never_stops;
 mod page;
+mod quotas;
 mod report;
 mod secure;
 mod speed;
@@ -119,6 +120,8 @@ enum Other {
     Fairness(fairness::Options),
     /// Measure the reads of the web console with a million keys, alone and beside puts.
     Console,
+    /// Count the instructions of a put without quotas and with 1,000 of them. Needs valgrind.
+    Quotas,
     /// Measure the pause of a switch from etcd with 1 GB, with and without a shadow, and of the way back.
     Switch,
     /// Run the same Python program against ZooKeeper and Quorate. Needs Java, Python and Debian's packages.
@@ -197,6 +200,7 @@ async fn main() -> Result<()> {
         Some(Other::Maintenance(options)) => maintenance::run(options).await,
         Some(Other::Fairness(options)) => fairness::run(options).await,
         Some(Other::Console) => console::run().await,
+        Some(Other::Quotas) => quotas::run().await,
         Some(Other::Switch) => switch::run().await,
         Some(Other::Zookeeper) => zookeeper::run().await,
     }

@@ -2,10 +2,10 @@
 
 use quorate_core::{
     command::{RequestError, limit::Limit},
-    kv::auth::AuthError,
+    kv::{auth::AuthError, quota::{Exceeded, ExceededLimit}},
 };
 use quorate_web::api_error::ApiError;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// A value of each variant of an enum, with the names of its tests. The match does not compile if a variant
 /// is missing. Variants in brackets are listed elsewhere.
@@ -22,6 +22,7 @@ macro_rules! errors {
 }
 
 pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
+    let quota = Arc::new(Exceeded { prefix: "team/".into(), limit: ExceededLimit::Keys(100) });
     let of_requests = errors! { RequestError [Auth TimedOut OutcomeUnknown]
         EmptyKey: requests_with_empty_keys_are_rejected,
         KeyNotFound: puts_can_keep_the_current_value,
@@ -47,6 +48,7 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
         BadLeaderTransferee: only_the_leader_transfers_leadership_to_a_voter,
         UpgradeNotFinalized: members_upgrade_and_roll_back_without_a_failed_request,
         NoSpace: full_clusters_still_read_delete_and_compact,
+        QuotaExceeded(quota): one_team_floods_its_prefix_in_each_way_while_another_works,
         Corrupt: corrupt_clusters_reject_writes_and_serve_reads,
         NoLeader: members_without_a_quorum_serve_only_local_reads,
         NotLeader: only_the_leader_transfers_leadership_to_a_voter,
@@ -130,6 +132,7 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
         MalformedTimeout("…".into()): invalid_and_expired_grpc_timeouts_are_rejected,
         InvalidTimeout("…".into()): invalid_and_expired_grpc_timeouts_are_rejected,
         BadJson("(the error of the JSON parser)".into()): json_errors_have_code_message_and_http_status,
+        BadQuotaPeriod: only_root_sets_quotas_and_users_see_their_own,
         NotFinalized("…".into()): members_upgrade_and_roll_back_without_a_failed_request,
         MemberStaysOpen("…".into()): authentication_is_not_enabled_while_a_member_is_silent,
         NotServed("…"): unavailable_features_return_an_error,

@@ -117,6 +117,7 @@ fn translate<'a>(entries: impl Iterator<Item = &'a LogEntry>, records: &[Record]
             | Command::AnnounceLevel(_)
             | Command::FinalizeUpgrade(_)
             | Command::Auth(_)
+            | Command::Quota(_)
             | Command::V2(_)
             | Command::V2Guarded(_) => continue,
             Command::Alarm(change) => {

@@ -5,6 +5,7 @@ import { swatch } from '../chart.js';
 import { dashboard } from '../dashboard.js';
 import { h } from '../dom.js';
 import { count, duration, memberName, number, size } from '../format.js';
+import { quotas } from '../quotas.js';
 import { ask, badge, bar, button, callout, code, facts, heading, muted, notify } from '../widgets.js';
 
 const TONES = /** @type {const} */ ({ healthy: 'good', warning: 'warn', critical: 'bad' });
@@ -35,6 +36,7 @@ export function cluster(page) {
             .toSorted((a, b) => a.name.localeCompare(b.name))
             .map((member) => card(page, member, cluster)),
         ),
+        quotas(cluster.quotas),
         h(
           'p',
           { class: 'muted' },

@@ -11,10 +11,15 @@ import { remaining, remainingOf, revokeButton } from './leases.js';
 const NAMES_MAX = 10,
   ROWS_MAX = 20;
 
+/** Claims that are read of a queue. Only the value of a claim tells whether it is a delay. */
+const CLAIMS_MAX = 5000;
+/** @param {{value?: string}} claim */
+const isDelay = (claim) => claim.value === btoa('delayed');
+
 /** Requests with which a page looks for queues. */
 const SCANS_MAX = 50;
 /** The name of a queue may have slashes, so only the end of a key shows its queue. */
-const QUEUE_KEY = /^(queues\/[^]+\/)(?:condition|(jobs|claims)\/\d{5}\/\d+-[0-9a-f]+)$/;
+const QUEUE_KEY = /^(queues\/[^]+\/)(?:condition|(jobs|claims|starts|returns|dead)\/\d{5}\/\d+-[0-9a-f]+)$/;
 
 /** @typedef {(from: Bytes, signal: AbortSignal) => Promise<{all: Bytes[], next: Bytes | null}>} Finder */
 
@@ -42,7 +47,7 @@ async function findQueues(from, signal) {
       if (folder) all.add(folder);
     }
     if (next === null) return { all: [...all], next };
-    // Skips the remaining jobs or claims of a queue that is known.
+    // Skips the remaining keys of this kind in a queue that is known.
     const [, folder, part] = QUEUE_KEY.exec(atob(next)) ?? [];
     from = part && all.has(folder) ? `${folder}${part}/:` : atob(next);
   }
@@ -100,14 +105,44 @@ async function describeCondition(value, all, signal) {
   }
 }
 
+/** @param {Awaited<ReturnType<typeof read>>} claims */
+function describeClaims({ kvs = [], count: all = '0' }) {
+  if (Number(all) > kvs.length) return `${number(all)} claimed or delayed`;
+  const delayed = kvs.filter(isDelay).length;
+  return `${number(kvs.length - delayed)} claimed${delayed > 0 ? `, ${number(delayed)} delayed` : ''}`;
+}
+
+/** @param {Bytes} folder @param {{key: string, value?: string}[]} shown @param {number} all */
+function deadLetters(folder, shown, all) {
+  const rows = shown.map(({ key, value = '' }) => [
+    keyLink(atob(key), oneLine(atob(value)) || 'empty job'),
+    code(printable(atob(key).slice(`${folder}dead/`.length))),
+  ]);
+  return [
+    h(
+      'p',
+      {},
+      badge('bad', count(all, 'dead letter')),
+      muted(
+        ' No consumer gets a job that has used all its attempts. ',
+        code('quorate queue retry'),
+        ' returns it.',
+      ),
+    ),
+    table(['Dead letter', 'ID'], rows),
+    more(all),
+  ];
+}
+
 /** @param {Page} page */
 export function queues(page) {
   const { signal } = page;
   /** @param {Bytes} folder */
   const show = async (folder) => {
-    const [jobs, claims, condition] = await Promise.all([
+    const [jobs, claims, dead, condition] = await Promise.all([
       read({ ...numbered(`${folder}jobs/`), limit: ROWS_MAX }, signal),
-      read({ ...numbered(`${folder}claims/`), limit: ROWS_MAX }, signal),
+      read({ ...numbered(`${folder}claims/`), limit: CLAIMS_MAX }, signal),
+      read({ ...numbered(`${folder}dead/`), limit: ROWS_MAX }, signal),
       read({ key: btoa(`${folder}condition`) }, signal),
     ]);
     const rows = await Promise.all(
@@ -115,7 +150,7 @@ export function queues(page) {
         const place = atob(key).slice(`${folder}jobs/`.length);
         const claim = claims.kvs?.find((claim) => atob(claim.key) === `${folder}claims/${place}`);
         const lease = claim?.lease;
-        const isDelayed = claim?.value === btoa('delayed');
+        const isDelayed = claim && isDelay(claim);
         const state = isDelayed ? muted('delayed') : badge('good', 'claimed');
         return [
           keyLink(atob(key), oneLine(atob(value)) || 'empty job'),
@@ -128,15 +163,17 @@ export function queues(page) {
       }),
     );
     const all = Number(jobs.count ?? 0);
+    const buried = Number(dead.count ?? 0);
     return [
       h(
         'p',
         { class: 'muted' },
-        `${count(all, 'job')}, ${number(claims.count ?? 0)} claimed.`,
+        `${count(all, 'job')}, ${describeClaims(claims)}.`,
         condition.kvs && [' ', await describeCondition(atob(condition.kvs[0].value ?? ''), all, signal)],
       ),
       all > 0 && table(['Job', 'Priority', 'State', 'Action'], rows),
       more(all),
+      buried > 0 && deadLetters(folder, dead.kvs ?? [], buried),
     ];
   };
   const none = empty('There are no queues', 'Add a job with ', code('quorate queue push NAME JOB'), '.');

@@ -13,6 +13,7 @@ mod json;
 mod keys;
 mod leases;
 mod login;
+pub(crate) mod quotas;
 pub(crate) mod reports;
 mod requests;
 pub(crate) mod sampler;

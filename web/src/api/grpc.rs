@@ -15,6 +15,7 @@ mod lock;
 pub(crate) mod lock_queue;
 pub(crate) mod maintenance;
 mod methods;
+pub mod quotas;
 pub(crate) mod requests;
 pub(crate) mod responses;
 mod routes;

@@ -97,6 +97,7 @@ fn limit_of(error: &ApiError) -> Option<Limit> {
             RequestError::RequestTooLarge => Limit::RequestBytes,
             RequestError::TooManyLearners => Limit::Learners,
             RequestError::NoSpace => Limit::Quota,
+            RequestError::QuotaExceeded(_) => Limit::PrefixQuota,
             _ => return None,
         },
         ApiError::ReceivedTooLarge { .. } | ApiError::DecompressedTooLarge { .. } => Limit::RequestBytes,

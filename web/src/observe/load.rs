@@ -7,12 +7,14 @@ pub(crate) mod keys;
 pub(crate) mod prefix;
 pub(crate) mod ranking;
 pub(crate) mod sketch;
+pub(crate) mod stored;
 
 use crate::{observe::observations::json::now_ms, runtime};
 use keys::{Keys, Outcome};
 use prefix::Prefix;
 use quorate_core::kv::auth::{Auth, Caller, UserId};
 use ranking::{Measure, Ranking, Row, busiest};
+use serde::{Deserialize, Serialize};
 use sketch::{Counts, Sketch};
 use std::{
     collections::HashMap,
@@ -46,7 +48,22 @@ pub(crate) struct Load {
 /// Aligned, so that two threads share no cache line.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-struct Shard(Mutex<Option<Box<[Period; PERIODS]>>>);
+struct Shard(Mutex<Option<Box<Counted>>>);
+
+#[derive(Debug, Default)]
+struct Counted {
+    periods: [Period; PERIODS],
+    /// The written bytes since the start. A full store takes no writes, so the periods soon forget who has filled it.
+    writers: Sketch<(Prefix, Sender)>,
+}
+
+/// The bytes that a client has written to a prefix through one member, since that has started.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Writer {
+    pub prefix: String,
+    pub client: String,
+    pub bytes: u64,
+}
 
 #[derive(Debug, Default)]
 struct Period {
@@ -91,7 +108,8 @@ impl Load {
         }
         let mut shard = self.shards[SHARD.with(|own| *own)].0.lock().unwrap_or_else(PoisonError::into_inner);
         let number = now.as_secs() / PERIOD_S;
-        let period = &mut shard.get_or_insert_default()[number as usize % PERIODS];
+        let Counted { periods, writers } = &mut **shard.get_or_insert_default();
+        let period = &mut periods[number as usize % PERIODS];
         if period.number < number {
             period.number = number;
             period.total = Counts::default();
@@ -104,10 +122,32 @@ impl Load {
         period.total += whole;
         let request = period.total.requests;
         let writes = whole.written_bytes > 0;
-        period.clients.add(&sender, sender.digest(self.seed), request, writes, whole);
+        let of_sender = sender.digest(self.seed);
+        period.clients.add(&sender, of_sender, request, writes, whole);
         keys.visit(outcome, &mut |prefix, counts| {
-            period.prefixes.add(prefix, prefix.digest(self.seed), request, writes, counts);
+            let digest = prefix.digest(self.seed);
+            period.prefixes.add(prefix, digest, request, writes, counts);
+            if counts.written_bytes > 0 && !prefix.is_v2 {
+                let counts = Counts { written_bytes: counts.written_bytes, ..Counts::default() };
+                writers.add(&(*prefix, sender), digest ^ of_sender, 0, true, counts);
+            }
         });
+    }
+
+    /// The pairs of a prefix and a client with the most written bytes.
+    pub fn writers(&self, auth: &Auth) -> Vec<Writer> {
+        let mut found = Vec::new();
+        for shard in &self.shards {
+            let counted = shard.0.lock().unwrap_or_else(PoisonError::into_inner);
+            found.extend(counted.iter().flat_map(|counted| counted.writers.entries()));
+        }
+        found.sort_by_key(|(_, counts)| std::cmp::Reverse(counts.written_bytes));
+        let writer = |((prefix, sender), counts): ((Prefix, Sender), Counts)| Writer {
+            prefix: prefix.text(),
+            client: sender.name(auth),
+            bytes: counts.written_bytes,
+        };
+        found.into_iter().take(ranking::RANKED_MAX).map(writer).collect()
     }
 
     pub fn ranking(&self, by: Measure, auth: &Auth) -> Ranking {
@@ -144,7 +184,7 @@ impl Load {
             // A worker may wait for this lock, so the entries are only copied under it.
             let mut entries = Vec::new();
             let periods = shard.0.lock().unwrap_or_else(PoisonError::into_inner);
-            for period in periods.iter().flat_map(|periods| periods.iter()) {
+            for period in periods.iter().flat_map(|counted| &counted.periods) {
                 if period.number + PERIODS as u64 > now.as_secs() / PERIOD_S {
                     total += period.total;
                     entries.extend(sketch(period).entries());

@@ -4,6 +4,7 @@ use super::{Account, Auth, AuthError, AuthRevision, Caller, Interval, UserId};
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{Command, DeleteRange, Op, Put, Txn};
 use crate::kv::lease::table::LeaseKeys;
+use crate::kv::quota::QuotaChange;
 use crate::types::{KeyRange, LeaseId};
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
@@ -186,7 +187,9 @@ impl Auth {
             Command::Txn(txn) => self.check_txn(caller, txn, leases),
             Command::LeaseRevoke(revoke) => self.check_lease(caller, revoke.lease, leases),
             Command::LeaseGrant(_) => self.check_user(caller),
-            Command::Auth(_) | Command::FinalizeUpgrade(_) => self.check_root(caller),
+            Command::Auth(_) | Command::FinalizeUpgrade(_) | Command::Quota(QuotaChange::Set(_)) => {
+                self.check_root(caller)
+            }
             Command::Compact(_)
             | Command::Alarm(_)
             | Command::Publish(_)
@@ -198,6 +201,7 @@ impl Auth {
             | Command::LeaseCheckpoint(_)
             | Command::BumpRevision(_)
             | Command::Lineage(_)
+            | Command::Quota(QuotaChange::Tick)
             | Command::Import(_) => Ok(()),
         }
     }

@@ -57,6 +57,7 @@ pub(crate) fn cost<R: StateReader>(store: &Store<R>, command: &Command, older: O
         Command::V2(_)
         | Command::V2Guarded(_)
         | Command::Auth(_)
+        | Command::Quota(_)
         | Command::BumpRevision(_)
         | Command::Lineage(_) => 0,
     }

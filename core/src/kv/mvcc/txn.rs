@@ -21,6 +21,7 @@ use crate::types::{KeyRange, LeaseId, Revision, RevisionId};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Ordering;
+use core::convert::Infallible;
 use core::task::Poll;
 
 /// The ranges of a command may do the work of reading this many bytes while other writes wait.
@@ -150,6 +151,22 @@ pub(crate) fn check<R: StateReader>(store: &Store<R>, txn: &Txn, path: &[bool]) 
         }
     }
     walk(txn, &mut Check { store, path: path.iter(), kept_bytes: 0 })
+}
+
+/// Visits the ops on the path taken.
+pub(crate) fn visit_taken<'a>(txn: &'a Txn, path: &[bool], visit: impl FnMut(&'a Op)) {
+    struct Taken<'p, F>(core::slice::Iter<'p, bool>, F);
+    impl<'a, F: FnMut(&'a Op)> Visitor<'a> for Taken<'_, F> {
+        type Error = Infallible;
+        fn enter(&mut self, _: &Txn) -> Result<Branches, Infallible> {
+            Ok(Branches::One(follow(&mut self.0)))
+        }
+        fn op(&mut self, op: &'a Op) -> Result<(), Infallible> {
+            (self.1)(op);
+            Ok(())
+        }
+    }
+    let Ok(()) = walk(txn, &mut Taken(path.iter(), visit));
 }
 
 /// Returns an error if a put is not possible on this state.

@@ -2,6 +2,7 @@
 
 use super::LogHalf;
 use crate::command::{Command, Compact, RequestError};
+use crate::kv::quota::QuotaChange;
 use crate::member::io::{LogEffect, MemberEvent};
 use crate::member::reads::Overdue;
 use crate::types::timeline::Timeline;
@@ -18,6 +19,14 @@ impl LogHalf {
             let expire = v2::Request { path: NodePath::default(), change: v2::Change::Expire };
             let request = self.next_request();
             self.propose_own(now, request, &Command::V2(expire), out);
+        }
+    }
+
+    pub(super) fn tick_quotas(&mut self, now: Now, out: &mut Vec<LogEffect>) {
+        let time = self.consensus.cluster_time().filter(|_| self.is_open);
+        if self.quota_tick.is_due(now.monotonic, time) {
+            let request = self.next_request();
+            self.propose_own(now, request, &Command::Quota(QuotaChange::Tick), out);
         }
     }
 

@@ -87,7 +87,8 @@ impl LogHalf {
         assert!(leads || *open == 0, "a follower keeps lease calls: {:?}", self.leases);
         assert!(asked.len() <= self.consensus.pending_reads(), "lease calls without a read: {asked:?}");
         assert!(confirmed.front().is_none_or(|of| of.0 > self.applied), "lease calls wait: {confirmed:?}");
-        let timers = [self.reads.due(), self.v2_expiry.due(), self.auto_compaction.deadline()];
+        let timers =
+            [self.reads.due(), self.v2_expiry.due(), self.quota_tick.due(), self.auto_compaction.deadline()];
         let due = timers.into_iter().fold(clock.deadline().max(*blocked_until), Monotonic::min);
         assert!(self.deadline() <= due, "the log half sleeps beyond {due:?}");
         self.reads.check(now, self.settings.limits.read_retry, self.consensus.pending_reads());

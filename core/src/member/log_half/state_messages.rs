@@ -22,6 +22,7 @@ impl LogHalf {
                 self.announce_level(now, out);
             }
             ToLogHalf::V2End(next) => self.v2_expiry.on_next_end(next),
+            ToLogHalf::QuotaTick(due) => self.quota_tick.on_next_end(due),
             ToLogHalf::Leases(changes) => self.on_lease_changes(now, changes),
             ToLogHalf::Members(history) => {
                 self.has_removal = history.removed.contains(&self.member);

@@ -358,7 +358,7 @@ impl<R: StateReader> Incoming<R> {
         let installable = Installable {
             last,
             configuration: configuration.clone(),
-            time: machine.v2_times().0,
+            time: machine.time(),
             state,
             replaces: current.is_diverged(),
         };

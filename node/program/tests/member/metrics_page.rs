@@ -30,7 +30,7 @@ const SECTIONS: [(&str, &str); 9] = [
         "grpc_ server_client server_request server_range server_apply server_slow_apply server_health \
          refused delayed",
     ),
-    ("Data", "mvcc_ lease_ debugging_auth server_alarms server_quota_"),
+    ("Data", "mvcc_ lease_ debugging_auth server_alarms server_quota_ prefix_quota_"),
     ("Disk and peers", "disk_ network_ snap_ wal_ open_read"),
     ("Snapshots and state checks", "_snapshot_ snap_db_ server_snapshot quorate_state_"),
     ("The v2 API", "debugging_store_"),
@@ -60,6 +60,9 @@ fn of_a_member() -> String {
         .output()
         .unwrap();
     assert!(backup.status.success(), "{backup:?}");
+    let mut quota = Command::new(QUORATE);
+    let quota = quota.args("quota set a --keys=9 --endpoints".split(' ')).arg(&member.address).env_clear().output().unwrap();
+    assert!(quota.status.success(), "{quota:?}");
     for (method_and_path, body) in [
         ("POST /v3/kv/put", r#"{"key":"YQ=="}"#),
         ("POST /v3/kv/range", r#"{"key":"YQ=="}"#),

@@ -92,6 +92,8 @@ pub struct WentBack {
     pub revision: Revision,
     /// Such as `3.6.0`.
     pub cluster_version: String,
+    /// The number of quotas, which etcd lacks.
+    pub quotas: usize,
 }
 
 impl WayBack<'_> {
@@ -179,7 +181,7 @@ impl WayBack<'_> {
              add --without-v2"
         );
         let cluster_version = versions.cluster.clone();
-        write_database(&base, versions, places)?;
+        write_database(&base.without_quotas(), versions, places)?;
         let name = format!("{:016x}-{:016x}.snap", snapshot.last.term.0, snapshot.last.index.0);
         write_file(places, &places.snap.join(name), |file| file.write_all(&snapshot.encode()))?;
         write_file(places, &places.member.join(LEAVING), |_| Ok(()))?;
@@ -192,6 +194,7 @@ impl WayBack<'_> {
             term: log.term,
             revision: end.revision(),
             cluster_version,
+            quotas: end.quotas().iter().len(),
         })
     }
 

@@ -49,6 +49,8 @@ pub struct Unversioned {
     pub status: u64,
     /// See [`quorate_etcd::users_and_alarms`]. Empty for etcd.
     pub users: Bytes,
+    /// The quotas are a part of `users`.
+    pub quota_revision: u64,
     /// TTLs in seconds.
     pub leases: BTreeMap<LeaseId, i64>,
     /// See [`unversioned_changes`].
@@ -155,7 +157,12 @@ pub async fn unversioned(
         return Ok(found);
     }
     let with_users = status != known.status;
-    let request = ContentRequest { known_index: known.v2_index, only_lineage: false, with_users };
+    let request = ContentRequest {
+        known_index: known.v2_index,
+        only_lineage: false,
+        with_users,
+        known_quota_revision: known.quota_revision,
+    };
     let mut pieces =
         BackupClient::new(member).max_decoding_message_size(usize::MAX).content(request).await?.into_inner();
     let head = pieces.message().await?.unwrap_or_default();
@@ -166,7 +173,8 @@ pub async fn unversioned(
         found.leases.extend(piece.leases.into_iter().map(|lease| (LeaseId(lease.id), lease.ttl)));
         v2_rows.extend(piece.rows.into_iter().map(|row| (row.key, row.value)));
     }
-    if with_users {
+    found.quota_revision = head.quota_revision;
+    if with_users || found.quota_revision != known.quota_revision {
         found.users = head.users_and_alarms;
     }
     if head.index != known.v2_index {

@@ -130,7 +130,9 @@ impl Recorder {
             unversioned = hash_rows(found.v2_rows.iter());
         }
         let status = found.status;
-        let users = (!has_chain || found.status != known.status).then(|| found.users.clone());
+        let has_new_quotas = found.quota_revision != known.quota_revision;
+        let users =
+            (!has_chain || found.status != known.status || has_new_quotas).then(|| found.users.clone());
         self.tip.unversioned_changes = found.changes;
         self.known = found;
         if users.is_none() && leases.is_empty() && v2_rows.is_empty() {

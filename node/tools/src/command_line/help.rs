@@ -54,6 +54,9 @@ queue list mail
 queue retry mail --all
 queue delete mail --all
 queue condition mail --jobs 10
+quota set team-a/ --bytes 100MiB --keys 10000 --written 10MiB/1m
+quota list
+quota delete team-a/
 recover /var/lib/quorate
 role add app
 role grant-permission app readwrite /app/ --prefix

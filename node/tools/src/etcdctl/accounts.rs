@@ -1,4 +1,4 @@
-//! `auth apply`: users and roles from a file. Only differences are written, because changes expire tokens.
+//! `auth apply`: users, roles and quotas from a file. Only differences are written, because changes expire tokens.
 
 use crate::client::{Client, call::rpc};
 use anyhow::{Context as _, Result, ensure};
@@ -14,7 +14,12 @@ use std::path::Path;
 
 /// Checks the whole file before the first change.
 pub async fn apply(client: &Client, file: &Path) -> Result<()> {
-    let Accounts { users, roles } = Accounts::read(file)?;
+    let Accounts { users, roles, quotas } = Accounts::read(file)?;
+    // No user gets a prefix before that has its limits.
+    for quota in quotas {
+        let name = format!("the quota of \"{}\"", quota.prefix.escape_ascii());
+        crate::quota::set(client, quota).await.context(name)?;
+    }
     for (role, wanted) in &roles {
         apply_role(client, role, wanted).await.with_context(|| format!("role {role}"))?;
     }

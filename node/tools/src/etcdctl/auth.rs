@@ -21,9 +21,9 @@ pub enum Request {
     Disable,
     /// Print whether authentication is enabled
     Status,
-    /// Create or update the users and roles of a file, and enable authentication. May be repeated
+    /// Create or update the users, roles and quotas of a file, and enable authentication. May be repeated
     Apply {
-        /// YAML file with `users` and `roles`: see docs/guides/users.md
+        /// YAML file with `users`, `roles` and `quotas`: see docs/guides/users.md
         file: PathBuf,
     },
 }

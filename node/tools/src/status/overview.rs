@@ -1,14 +1,19 @@
 //! The output of `quorate status`. Its fields are a part of the console's endpoint `cluster`.
 
-use crate::output::table;
-use quorate_web::size_text;
+use crate::{output::table, quota};
+use quorate_web::{QuotaRow, Share, size_text};
 use serde::{Deserialize, Serialize};
+
+/// The text has only the fullest quotas, so that the verdict stays on the screen.
+const QUOTAS_SHOWN: usize = 10;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Overview {
     pub verdict: Verdict,
     pub leader: Option<String>,
     pub members: Vec<Member>,
+    #[serde(default)]
+    pub quotas: Vec<QuotaRow>,
 }
 
 /// The numbers are the exit codes, as for the checks of Nagios.
@@ -100,8 +105,23 @@ impl Overview {
         }
         let error = |member: &Member| Some(format!("{}: {}\n", member.name, member.error.as_ref()?));
         parts.push(self.members.iter().filter_map(error).collect());
+        parts.push(self.fullest_quotas());
         parts.retain(|part| !part.is_empty());
         parts.join("\n")
+    }
+
+    fn fullest_quotas(&self) -> String {
+        let share =
+            |Share { used, limit }| limit.map_or(0.0, |limit| (used as f64 + 1.0) / (limit as f64 + 1.0));
+        let fullness =
+            |row: &QuotaRow| [row.bytes, row.keys, row.written].map(share).into_iter().fold(0.0, f64::max);
+        let mut rows = self.quotas.clone();
+        rows.sort_by(|one, other| fullness(other).total_cmp(&fullness(one)));
+        match rows.len().saturating_sub(QUOTAS_SHOWN) {
+            _ if rows.is_empty() => String::new(),
+            0 => quota::text(&rows),
+            more => format!("{}`quorate quota list` has {more} more.\n", quota::text(&rows[..QUOTAS_SHOWN])),
+        }
     }
 
     fn row(&self, member: &Member) -> Vec<String> {

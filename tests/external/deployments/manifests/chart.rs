@@ -95,6 +95,7 @@ fn the_chart_passes_lint_and_rejects_invalid_values() -> Result<()> {
         ("tls.secretName=a,tls.certManager.enabled=true", "not both"),
         ("auth.users.ann.roles={root}", "need auth.secretName"),
         ("auth.secretName=a,auth.users.ann.roles={web}", "unknown role web"),
+        ("autoCompaction.mode=revision", "needs a number of revisions"),
     ] {
         assert_contains(&render(values).expect_err(values).to_string(), &[reason]);
     }
@@ -115,6 +116,8 @@ fn the_usual_values_of_charts_take_effect() -> Result<()> {
             "autoCompaction.mode=revision,autoCompaction.retention=1000000",
             "--auto-compaction-retention=1000000\n",
         ),
+        ("auth.secretName=a,auth.quotas.web/.keys=2000000", "web/:\n        keys: 2000000\n"),
+        ("replicas=3", "--auto-compaction-retention=1h\n"),
         ("persistentVolumeClaimRetentionPolicy.whenScaled=Delete", r#""whenScaled":"Delete""#),
         ("commonLabels.team=a", r#""team": "a""#),
         ("annotations.note=a", r#"annotations: {"note":"a"}"#),

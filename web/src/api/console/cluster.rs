@@ -2,21 +2,25 @@
 
 use super::{
     endpoint::Served,
+    quotas::QuotaRow,
     reports::{self, Detail},
     stopping::Health,
     verdict::{Evidence, Verdict, explain_alarm, judge},
 };
 use crate::{
+    api::grpc::quotas,
     api_error::ApiError,
     backend::Backend,
     limits::permit::WithPermit,
     observe::{
         audit::subject::audited,
+        load::stored::Fullest,
         observations::{
             json::{HexId, now_ms},
             reports::{Gathered, Report, Support},
         },
     },
+    runtime::spawn_blocking,
     service::{Call, Service},
 };
 use bytes::Bytes;
@@ -28,6 +32,10 @@ use quorate_core::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+/// For this time, the fullest prefix is not searched again.
+const FULLEST_FRESH: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,12 +45,35 @@ audited!("console/cluster" ClusterRequest: READS);
 pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, call: Call) -> Served {
     service.require_user(&call)?;
     let is_root = service.require_root(&call).is_ok();
-    Ok(WithPermit::free(overview(&service, &call, is_root).await))
+    let mut overview = overview(&service, &call, is_root).await;
+    let view = service.backend.current();
+    let caller = call.context.caller;
+    let bytes = quotas::listed_bytes(&view);
+    let with_quotas = move |view: &View<B::Reader>| {
+        overview["quotas"] =
+            json!(Vec::from_iter(quotas::visible(view, caller).into_iter().map(QuotaRow::from)));
+        Ok(overview)
+    };
+    service.read_whole(view, bytes, &call, with_quotas).await
+}
+
+/// Reads the whole index, so all callers share one result for a while.
+async fn fullest<B: Backend>(service: &Service<B>) -> Fullest {
+    let mut last = service.server.reports().fullest.lock().await;
+    if let Some((_, found)) = last.as_ref().filter(|(at, _)| at.elapsed() < FULLEST_FRESH) {
+        return found.clone();
+    }
+    let view = service.backend.current();
+    let found = spawn_blocking(move || Fullest::of(&view)).await;
+    *last = Some((Instant::now(), found.clone()));
+    found
 }
 
 /// Without `is_root`, the verdict names no client.
 async fn overview<B: Backend>(service: &Service<B>, call: &Call, is_root: bool) -> Value {
     let reports = reports::gather(service, Detail::Symptoms).await;
+    let is_full = reports::is_full(&service.backend.current());
+    let fullest = if is_root && is_full { Some(fullest(service).await) } else { None };
     let view = service.backend.current();
     let members = view.members();
     let name = |id| name_of(&members, id);
@@ -55,7 +86,7 @@ async fn overview<B: Backend>(service: &Service<B>, call: &Call, is_root: bool) 
         name: &name,
     };
     let leader = health.leader();
-    let verdict = verdict(service, &view, &reports, is_root);
+    let verdict = verdict(service, &view, &reports, is_root, fullest.as_ref());
     let members = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
     let members = members.map(|(member, report)| {
         let lag = report.as_ref().ok().zip(leader);
@@ -89,6 +120,7 @@ pub(super) fn verdict<B: Backend>(
     view: &View<B::Reader>,
     reports: &Gathered,
     is_root: bool,
+    fullest: Option<&Fullest>,
 ) -> Verdict {
     let members = view.members();
     let unstarted = members.iter().filter(|member| member.client_urls.is_empty());
@@ -104,6 +136,7 @@ pub(super) fn verdict<B: Backend>(
         is_root,
         auto_join: service.server.options().auto_join,
         level: view.feature_levels().cluster(),
+        fullest,
     })
 }
 

@@ -44,6 +44,7 @@ const FILES: &[(&str, &str)] = &files![
     "pages/v2.js",
     "pages/watch.js",
     "past.js",
+    "quotas.js",
     "reveal.js",
     "search.js",
     "style.css",

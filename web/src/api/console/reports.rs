@@ -5,6 +5,7 @@
 //! members of different releases understand each other. They name clients and key prefixes, which
 //! only root may see.
 
+use super::quotas;
 use crate::{
     api::ops::metrics,
     api_error::ApiError,
@@ -21,7 +22,12 @@ use crate::{
     service::Service,
 };
 use futures::future::join_all;
-use quorate_core::{command::Member, types::LineageId};
+use quorate_core::{
+    command::{AlarmKind, Member},
+    machine::View,
+    storage::StateReader,
+    types::LineageId,
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     sync::Arc,
@@ -223,7 +229,7 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
             flags: service.server.options().flags.clone(),
             metrics: metrics::text(service)
                 .lines()
-                .filter(|line| !line.starts_with('#'))
+                .filter(|line| !line.starts_with('#') && !line.starts_with(quotas::METRICS))
                 .map(Into::into)
                 .collect(),
         }),
@@ -249,9 +255,15 @@ fn symptoms<B: Backend>(service: &Service<B>, quota_bytes: i64) -> Symptoms {
         trouble: raft.trouble,
         log_blocked_ms: service.server.log_control().map_or(0, |log| milliseconds((log.blocked_for)())),
         busiest_client: load.busiest_client(Measure::Requests, view.auth()),
+        writers: if is_full(&view) { load.writers(view.auth()) } else { Vec::new() },
         busiest_writer: load.busiest_client(Measure::Written, view.auth()),
         ..service.server.observations().symptoms(quota_bytes)
     }
+}
+
+/// Whether the alarm NOSPACE is raised.
+pub(super) fn is_full<R: StateReader>(view: &View<R>) -> bool {
+    view.alarms().iter().any(|alarm| alarm.kind.public() == AlarmKind::NoSpace)
 }
 
 #[cfg(test)]

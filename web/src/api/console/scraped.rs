@@ -41,7 +41,7 @@ pub(crate) async fn renew<B: Backend>(service: &Service<B>) {
     let (done, is_done) = oneshot::channel::<()>();
     spawn(async move {
         let reports = reports::gather(&service, Detail::Symptoms).await;
-        let figures = cluster::verdict(&service, &service.backend.current(), &reports, false).figures();
+        let figures = cluster::verdict(&service, &service.backend.current(), &reports, false, None).figures();
         service.server.reports().scraped().last = Some((now(), figures));
         drop(done);
     });
@@ -64,13 +64,16 @@ pub(crate) fn register(server: &ServerContext, registry: &mut Registry) {
     );
     let findings = Family::<[(&str, String); 3], Gauge>::default();
     for FindingLabels { kind, level, member } in figures.findings {
-        // The library writes labels as they are, and a name may have any character.
-        let member = member.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-        findings.get_or_create(&[("kind", kind), ("level", level), ("member", member)]).set(1);
+        findings.get_or_create(&[("kind", kind), ("level", level), ("member", label(&member))]).set(1);
     }
     registry.register(
         "quorate_verdict_finding",
         "Current findings, once for each member that they name",
         findings,
     );
+}
+
+/// The library writes labels as they are, and a name may have any character.
+pub(super) fn label(text: &str) -> String {
+    text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
 }

@@ -5,6 +5,7 @@ mod availability;
 mod capacity;
 mod durability;
 mod evidence;
+mod filler;
 mod finding;
 mod speed;
 #[cfg(test)]

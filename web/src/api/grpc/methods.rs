@@ -16,7 +16,7 @@ use crate::{
         permit::{ResponsePermit, WithPermit},
     },
     observe::{audit::Audit, metrics::rpcs::RpcId},
-    proto::etcdserverpb as pb,
+    proto::{etcdserverpb as pb, quoratepb::ListQuotasRequest},
     service::{Call, INLINE_FIELDS, Service},
 };
 use bytes::Bytes;
@@ -139,6 +139,11 @@ fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
         }
 
         "quoratepb.Upgrade/Finalize" => unary!(service.finalize_upgrade),
+
+        "quoratepb.Quotas/Set" => unary!(service.set_quota),
+        "quoratepb.Quotas/List" => {
+            rpc!(|service, _: ListQuotasRequest, call| large(service.list_quotas(&call).await?)?)
+        }
 
         "grpc.health.v1.Health/Check" => probe(service, |request| one(&health::check(&request)?)),
         "grpc.health.v1.Health/Watch" => {

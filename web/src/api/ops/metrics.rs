@@ -3,7 +3,10 @@
 //! in Quorate are not exported.
 
 use crate::{
-    api::{console::scraped, http::gzip},
+    api::{
+        console::{quotas, scraped},
+        http::gzip,
+    },
     backend::Backend,
     service::Service,
 };
@@ -181,6 +184,7 @@ fn current_values<B: Backend>(service: &Service<B>) -> Registry {
         vec![("alarm_type", alarm.kind.etcd_name().to_owned()), ("server_id", alarm.member.to_string())]
     });
     family("etcd_debugging_server_alarms", "Active alarms", alarms.collect());
+    quotas::register(&view, &mut registry);
     scraped::register(&service.server, &mut registry);
     registry
 }

@@ -266,6 +266,8 @@ audited! {
     };
     "quoratepb.Backup/Content" quoratepb::ContentRequest: READS;
     "quoratepb.Upgrade/Finalize" quoratepb::FinalizeRequest: CHANGES;
+    "quoratepb.Quotas/Set" quoratepb::Quota: CHANGES, |request, subject| subject.key(&request.prefix);
+    "quoratepb.Quotas/List" quoratepb::ListQuotasRequest: READS;
     "v3lockpb.Lock/Lock" lock::LockRequest: CHANGES, |request, subject| subject.key(&request.name);
     "v3lockpb.Lock/Unlock" lock::UnlockRequest: CHANGES, |request, subject| subject.key(&request.key);
     "v3electionpb.Election/Campaign" election::CampaignRequest: CHANGES, |request, subject| {

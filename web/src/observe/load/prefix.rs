@@ -46,17 +46,27 @@ impl Prefix {
         xxh3_64_with_seed(&self.bytes[..usize::from(self.length)], seed) ^ u64::from(self.is_v2)
     }
 
-    /// Safe for a terminal. As in the console, a byte that is not text becomes `\xff`.
-    pub fn text(&self) -> String {
+    /// The prefix itself if it has no folder.
+    pub fn first_folder(&self) -> Self {
         let bytes = &self.bytes[..usize::from(self.length)];
-        let escaped = |&byte: &u8| match byte {
-            b' '..=b'~' if byte != b'\\' => char::from(byte).to_string(),
-            _ => format!("\\x{byte:02x}"),
-        };
-        match std::str::from_utf8(bytes) {
-            Ok(text) if !text.contains(|letter: char| letter.is_control() || letter == '\\') => text.into(),
-            _ => bytes.iter().map(escaped).collect(),
-        }
+        bytes.iter().skip(1).position(|byte| *byte == b'/').map_or(*self, |at| Self::cut(&bytes[..at + 2]))
+    }
+
+    /// See [`key_text`].
+    pub fn text(&self) -> String {
+        key_text(&self.bytes[..usize::from(self.length)])
+    }
+}
+
+/// Safe for a terminal. As in the console, a byte that is not text becomes `\xff`.
+pub(crate) fn key_text(bytes: &[u8]) -> String {
+    let escaped = |&byte: &u8| match byte {
+        b' '..=b'~' if byte != b'\\' => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+    match std::str::from_utf8(bytes) {
+        Ok(text) if !text.contains(|letter: char| letter.is_control() || letter == '\\') => text.into(),
+        _ => bytes.iter().map(escaped).collect(),
     }
 }
 

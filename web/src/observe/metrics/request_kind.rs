@@ -75,6 +75,7 @@ impl RequestKind {
             | Command::FinalizeUpgrade(_)
             | Command::BumpRevision(_)
             | Command::Lineage(_)
+            | Command::Quota(_)
             | Command::Import(_) => Self::Internal,
             Command::LeaseGrant(_) => Self::LeaseGrant,
             // In etcd, the leader revokes expired leases.

@@ -1,7 +1,7 @@
 //! The status that members report to each other, and the reports that this member has gathered last.
 
 use super::{TimedEvent, json::HexId, samples::Sample, symptoms::Symptoms};
-use crate::observe::load::ranking::Ranking;
+use crate::observe::load::{ranking::Ranking, stored::Fullest};
 use futures::future::BoxFuture;
 use quorate_core::{
     cluster::feature_level::FeatureLevel, consensus::DiskShortage, kv::auth::Auth, types::MemberId,
@@ -89,6 +89,7 @@ impl Report {
             self.support = None;
             self.symptoms.busiest_client = None;
             self.symptoms.busiest_writer = None;
+            self.symptoms.writers.clear();
             if self.auth_version.is_enabled && !other.is_enabled {
                 self.events.clear();
             }
@@ -123,6 +124,8 @@ pub(crate) struct Reports {
     pub ask: OnceLock<AskMember>,
     /// The last reports with each kind of detail. The lock is held while they are gathered.
     pub last: [Mutex<Option<Dated>>; 8],
+    /// The lock is held while the index is read.
+    pub fullest: Mutex<Option<(Instant, Fullest)>>,
     scraped: std::sync::Mutex<Scraped>,
 }
 

@@ -99,6 +99,8 @@ pub(crate) struct Symptoms {
     pub busiest_client: Option<(String, f64)>,
     /// A client with its written bytes per second. Only root may see it.
     pub busiest_writer: Option<(String, f64)>,
+    /// Only during the alarm NOSPACE. Only root may see them.
+    pub writers: Vec<crate::observe::load::Writer>,
 }
 
 impl Symptoms {

@@ -207,6 +207,9 @@ pub(super) fn alarms(evidence: &Evidence<'_>) -> Vec<Finding> {
         if !members.is_empty() {
             finding.cause += &format!(" The alarm was raised for {}.", evidence.list(&members));
         }
+        if kind.public() == AlarmKind::NoSpace && !has_room(evidence) {
+            finding.cause += &super::filler::sentences(evidence);
+        }
         finding
     };
     kinds.into_iter().map(finding).collect()

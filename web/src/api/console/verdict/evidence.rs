@@ -3,7 +3,10 @@
 use super::finding::list;
 use crate::{
     api::console::{size::size_text, stopping::Health},
-    observe::observations::{json::HexId, reports::Report},
+    observe::{
+        load::stored::Fullest,
+        observations::{json::HexId, reports::Report},
+    },
 };
 use quorate_core::{cluster::feature_level::FeatureLevel, command::Alarm, types::MemberId};
 use std::collections::BTreeSet;
@@ -22,6 +25,8 @@ pub(in crate::api::console) struct Evidence<'a> {
     pub auto_join: bool,
     /// The feature level of the cluster.
     pub level: FeatureLevel,
+    /// Only for root, during the alarm NOSPACE.
+    pub fullest: Option<&'a Fullest>,
 }
 
 impl Evidence<'_> {

@@ -96,6 +96,7 @@ impl Case {
             is_root: self.is_root,
             auto_join: false,
             level: Default::default(),
+            fullest: None,
         })
     }
 

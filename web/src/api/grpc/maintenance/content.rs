@@ -1,4 +1,4 @@
-//! Streams the content that no watch reports to `quorate backup`: lineage, users, alarms, leases and the v2 tree.
+//! Streams the content that no watch reports to `quorate backup`: lineage, users, alarms, quotas, leases and the v2 tree.
 
 use crate::{
     api_error::ApiError,
@@ -32,15 +32,20 @@ impl<B: Backend> Service<B> {
         let index = view.v2_index();
         let empty = move || ContentResponse { index, ..ContentResponse::default() };
         let lineage = serde_json::to_vec(view.lineage()).expect("numbers can always be encoded").into();
-        let users = if request.with_users { quorate_etcd::users_and_alarms(&view) } else { Vec::new() };
+        let quota_revision = view.quotas().revision();
+        let with_users =
+            request.with_users || !request.only_lineage && request.known_quota_revision != quota_revision;
+        let users = if with_users { quorate_etcd::users_and_alarms(&view) } else { Vec::new() };
         // Disabling authentication raises its revision, but enabling it does not.
-        let changes =
-            index.saturating_add(2 * view.auth().revision().0 + u64::from(view.auth().is_enabled()));
+        let changes = index.saturating_add(
+            2 * view.auth().revision().0 + u64::from(view.auth().is_enabled()) + quota_revision,
+        );
         let is_encrypted = self.server.options().is_encrypted;
         let head = iter::once(ContentResponse {
             lineage,
             changes,
             is_encrypted,
+            quota_revision,
             users_and_alarms: users.into(),
             ..empty()
         });

@@ -1,0 +1,177 @@
+//! The effect that a command would have on the size of a prefix.
+
+use super::{PUT_BYTES, Quota, Quotas};
+use crate::command::{Command, Op, Put, ValueForm};
+use crate::kv::auth::Interval;
+use crate::kv::browse::Size;
+use crate::kv::mvcc::{
+    KeyValueRef, index::Version, row::bytes_field_len, store::KeyBounds, store::Store, txn,
+};
+use crate::storage::StateReader;
+use crate::types::{KeyRange, LeaseId};
+use crate::v2::{NodeGrowth, Space};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// The two key spaces that quotas measure.
+pub(crate) struct Contents<'a, R: StateReader> {
+    pub store: &'a Store<R>,
+    pub v2: &'a Space,
+}
+
+/// The changes of a command that is not applied yet.
+pub(crate) struct Growth<'a, R: StateReader> {
+    pub contents: Contents<'a, R>,
+    values: ValueForm,
+    /// No key occurs twice.
+    puts: &'a [&'a Put],
+    deletes: &'a [&'a KeyRange],
+    nodes: &'a [NodeGrowth],
+}
+
+/// The part of a command under one quota.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Charge {
+    /// The position of the quota.
+    pub at: usize,
+    /// The prefix grows by no more than this.
+    pub most: Size,
+    pub written: u64,
+}
+
+impl<R: StateReader> Contents<'_, R> {
+    /// Takes logarithmic time.
+    pub fn size(&self, quota: &Quota) -> Size {
+        let keys = self.measure(&quota.interval());
+        let nodes = self.v2.measure_prefix(&quota.prefix);
+        Size { keys: keys.keys + nodes.count, bytes: keys.bytes + nodes.bytes }
+    }
+
+    fn measure(&self, interval: &Interval) -> Size {
+        let sum = self.store.index.measure(Some(&interval.start[..]), interval.end.as_deref());
+        Size { keys: sum.count, bytes: sum.bytes }
+    }
+
+    /// Calls `judge` with the changes of a command. `path` has the results of a txn's compares.
+    pub fn with_growth<T>(
+        self,
+        (command, values): (&Command, ValueForm),
+        path: &[bool],
+        judge: impl FnOnce(&Growth<'_, R>) -> T,
+    ) -> T {
+        let v2 = self.v2;
+        let none = Growth { contents: self, values, puts: &[], deletes: &[], nodes: &[] };
+        match command {
+            Command::Put(put) => judge(&Growth { puts: &[put], ..none }),
+            Command::Txn(request) => {
+                let mut puts = Vec::new();
+                let mut deletes = Vec::new();
+                txn::visit_taken(request, path, |op| match op {
+                    Op::Put(put) => puts.push(put),
+                    Op::DeleteRange(delete) => deletes.push(&delete.range),
+                    Op::Range(_) | Op::Txn(_) => {}
+                });
+                judge(&Growth { puts: &puts, deletes: &deletes, ..none })
+            }
+            _ => judge(&Growth { nodes: &v2.growth(command), ..none }),
+        }
+    }
+}
+
+impl<R: StateReader> Growth<'_, R> {
+    /// Replaces `charges` by one for each quota under which the command sets a key. Reads the index only for a put
+    /// with `ignore_value`.
+    pub(super) fn charges(&self, quotas: &Quotas, charges: &mut Vec<Charge>) {
+        charges.clear();
+        let mut add = |key: &[u8], bytes, written| {
+            charges.extend(quotas.covering(key).map(|at| Charge {
+                at,
+                most: Size { keys: 1, bytes },
+                written,
+            }));
+        };
+        for put in self.puts {
+            let value_bytes = match put.ignore_value {
+                true => self.live(put).map_or(0, |kept| value_field_bytes(&put.key, &kept)),
+                false => self.values.value_of(put).len(),
+            };
+            let bytes = PUT_BYTES + (put.key.len() + value_bytes) as u64;
+            add(&put.key, bytes, bytes);
+        }
+        // The v2 tree keeps no old versions, so only its size counts.
+        self.nodes.iter().for_each(|node| add(node.path.as_str().as_bytes(), node.bytes, 0));
+        charges.sort_unstable_by_key(|charge| charge.at);
+        charges.dedup_by(|next, sum| {
+            if next.at == sum.at {
+                sum.most.keys += next.most.keys;
+                sum.most.bytes += next.most.bytes;
+                sum.written += next.written;
+            }
+            next.at == sum.at
+        });
+    }
+
+    /// The size of the prefix after the command. A key that a txn both puts and deletes counts as put afterwards.
+    pub(super) fn size_after(&self, quota: &Quota, mut size: Size) -> Size {
+        let deleted = self.deleted_in(&quota.interval());
+        for freed in deleted.iter().map(|interval| self.contents.measure(interval)) {
+            size = Size { keys: size.keys - freed.keys, bytes: size.bytes - freed.bytes };
+        }
+        let mut replace = |before: Option<u64>, bytes: u64| {
+            size.keys += u64::from(before.is_none());
+            size.bytes = size.bytes + bytes - before.unwrap_or(0);
+        };
+        for put in self.puts.iter().filter(|put| put.key.starts_with(&quota.prefix)) {
+            let live = self.live(put);
+            let before = live.filter(|_| !deleted.iter().any(|interval| interval.contains(&put.key)));
+            replace(before.map(|before| before.length.into()), self.encoded_bytes(put, live));
+        }
+        for node in self.nodes.iter().filter(|node| node.path.as_str().as_bytes().starts_with(&quota.prefix))
+        {
+            replace(node.replaced_bytes, node.bytes);
+        }
+        size
+    }
+
+    /// The parts of `whole` that the command deletes, without overlaps.
+    fn deleted_in(&self, whole: &Interval) -> Vec<Interval> {
+        let part = |range: &&KeyRange| {
+            let end = KeyBounds::of(range).end().map(Bytes::copy_from_slice);
+            Interval { start: range.key.clone(), end }.intersection(whole)
+        };
+        let mut parts: Vec<Interval> = self.deletes.iter().filter_map(part).collect();
+        parts.sort_unstable();
+        parts.dedup_by(|next, merged| {
+            let overlaps = !merged.is_below(&next.start);
+            if overlaps {
+                merged.end = merged.end.take().zip(next.end.take()).map(|(one, other)| one.max(other));
+            }
+            overlaps
+        });
+        parts
+    }
+
+    fn live(&self, put: &Put) -> Option<Version> {
+        self.contents.store.index.get(&put.key)?.live()
+    }
+
+    /// The length of the version that a put adds after `live`.
+    fn encoded_bytes(&self, put: &Put, live: Option<Version>) -> u64 {
+        let modified = self.contents.store.revision.next();
+        let (create, version) = live.map_or((modified, 1), |live| (live.create, live.number + 1));
+        let lease = if put.ignore_lease { live.map_or(LeaseId(0), |live| live.lease) } else { put.lease };
+        let value_bytes = match live.filter(|_| put.ignore_value) {
+            Some(kept) => value_field_bytes(&put.key, &kept),
+            None => bytes_field_len(self.values.value_of(put).len()),
+        };
+        let fields = KeyValueRef { key: &put.key, create, modified, version, value: &[], lease };
+        (fields.encoded_len() + value_bytes) as u64
+    }
+}
+
+/// The bytes of a version's value, with its tag and length.
+fn value_field_bytes(key: &[u8], of: &Version) -> usize {
+    let Version { create, number, lease, .. } = *of;
+    let fields = KeyValueRef { key, create, modified: of.id.main, version: number, value: &[], lease };
+    (of.length as usize).saturating_sub(fields.encoded_len())
+}
