@@ -41,7 +41,9 @@ async fn start(members: usize, flags: &[&str], quotas: &str) -> Result<Cluster> 
 
 fn command(member: &Client, user: &str, words: &str) -> Result<Command> {
     let mut command = Command::new(programs::quorate()?);
-    command.args(["--endpoints", &member.address, &format!("--user={user}:{PASSWORD}")]).args(words.split(' '));
+    command
+        .args(["--endpoints", &member.address, &format!("--user={user}:{PASSWORD}")])
+        .args(words.split(' '));
     Ok(command)
 }
 
@@ -110,7 +112,11 @@ async fn one_team_floods_its_prefix_in_each_way_while_another_works() -> Result<
     assert_contains(kept.expect_err("the value is written again").message(), &[written]);
     empty().await?;
     flood(r#""/a/" allows 100 leases"#, async |_| ann.grant(0, 600).await).await;
-    assert_rejected(ann.put(large("/outside", 0)).await, Code::PermissionDenied, "etcdserver: permission denied");
+    assert_rejected(
+        ann.put(large("/outside", 0)).await,
+        Code::PermissionDenied,
+        "etcdserver: permission denied",
+    );
     empty().await?;
 
     let node = format!("value={}", "v".repeat(VALUE_BYTES));
@@ -150,7 +156,8 @@ async fn writes_continue_after_their_period_also_under_another_leader() -> Resul
 #[tokio::test]
 async fn only_root_sets_quotas_and_users_see_their_own() -> Result<()> {
     let cluster = start(1, &[], "/a/: {keys: 5}, /old/: {keys: 5}").await?;
-    let fails = |user, words, part| assert_contains(&run(&cluster, user, words).unwrap_err().to_string(), &[part]);
+    let fails =
+        |user, words, part| assert_contains(&run(&cluster, user, words).unwrap_err().to_string(), &[part]);
     fails("ann", "quota set /a/ --keys 9", "permission denied");
     fails("ann", "quota delete /a/", "permission denied");
     fails("root", "quota set /a/ --written 1MiB", "such as 10MiB/1m");
@@ -158,7 +165,10 @@ async fn only_root_sets_quotas_and_users_see_their_own() -> Result<()> {
     fails("root", "quota delete /a", "has no quota");
     let root = cluster.login("root", PASSWORD).await?;
     let endless = Quota { max_written_bytes: Some(1), ..Quota::default() };
-    assert_eq!(QuotasClient::new(root.channel()).set(endless).await.unwrap_err().code(), Code::InvalidArgument);
+    assert_eq!(
+        QuotasClient::new(root.channel()).set(endless).await.unwrap_err().code(),
+        Code::InvalidArgument
+    );
 
     run(&cluster, "root", "quota set /planted\"\x1b/ --bytes 1MiB --written 2KiB/1m")?;
     let file = users_file(&cluster, "/a/: {keys: 7}, /b/: {bytes: 4096}, /old/: {}")?;
@@ -171,7 +181,10 @@ async fn only_root_sets_quotas_and_users_see_their_own() -> Result<()> {
     assert!(status.contains("1 of 7") && !status.contains("/b/"), "{status}");
     assert_contains(&run(&cluster, "root", "status")?, &["0 B of 4 KiB", "0 B of 2 KiB in 60 s"]);
     for (metric, value) in [("used", 1.0), ("limit", 7.0)] {
-        assert_eq!(cluster.metric(&format!(r#"quorate_prefix_quota_{metric}{{prefix="/a/",resource="keys"}}"#))?, value);
+        assert_eq!(
+            cluster.metric(&format!(r#"quorate_prefix_quota_{metric}{{prefix="/a/",resource="keys"}}"#))?,
+            value
+        );
     }
     assert_contains(&cluster.get_page("/metrics")?.1, &[r#"prefix="/planted\"\\x1b/",resource="bytes""#]);
     let bundle = cluster.path("bundle.json");
@@ -201,7 +214,10 @@ async fn at_nospace_root_sees_the_prefix_and_the_user_that_have_filled_the_store
     let verdict = |user| anyhow::Ok(String::from_utf8(command(&cluster, user, "status")?.output()?.stdout)?);
     let named = async || Ok(Some(verdict("root")?).filter(|text| text.contains("user ann")));
     let text = eventually("the verdict names the user", named).await?;
-    assert_contains(&text, &["Alarm NOSPACE", "The prefix \"/a/cache/\" takes 3.", "user ann at 127.0.0.1 has written"]);
+    assert_contains(
+        &text,
+        &["Alarm NOSPACE", "The prefix \"/a/cache/\" takes 3.", "user ann at 127.0.0.1 has written"],
+    );
     let text = verdict("bob")?;
     assert!(text.contains("Root can see") && !text.contains("/a/") && !text.contains("user ann"), "{text}");
     Ok(())
@@ -234,14 +250,20 @@ async fn quotas_survive_snapshots_and_backups_but_stay_behind_on_the_way_back() 
         member.start().await?;
         assert_contains(member.client.set(limited, "").await.expect_err(name).message(), &[REJECTED]);
         member.client.set(free, "").await?;
-        assert!(member.client.metric("quorate_feature_level")? >= 2.0, "an earlier release must refuse the data");
+        assert!(
+            member.client.metric("quorate_feature_level")? >= 2.0,
+            "an earlier release must refuse the data"
+        );
     }
 
     let member = &mut cluster.members[0];
     member.stop().await?;
     let mut back = Command::new(&member.binary);
     back.args(["migrate", "--etcd-version=3.6", "--unencrypted", "--back"]).arg(&member.data_dir);
-    assert_contains(&programs::output(back.args(member.key_flag()))?, &["they stay behind: 1 will no longer apply"]);
+    assert_contains(
+        &programs::output(back.args(member.key_flag()))?,
+        &["they stay behind: 1 will no longer apply"],
+    );
     member.start().await?;
     member.client.reconnected().set("b/1", "").await?;
     Ok(())

@@ -128,7 +128,7 @@ impl EtcdState {
 
     /// Replaces users, roles, alarms and quotas by the result of [`users_and_alarms`]. `None` if it is malformed.
     pub fn replace_users_and_alarms(&mut self, encoded: &[u8]) -> Option<()> {
-        let (tables, quotas): ([Vec<(&[u8], &[u8])>; 4], _) = postcard::take_from_bytes(encoded).ok()?;
+        let (tables, quotas) = postcard::take_from_bytes::<[Vec<(&[u8], &[u8])>; 4]>(encoded).ok()?;
         self.quotas = if quotas.is_empty() { Vec::new() } else { parse_quotas(quotas)? };
         (self.is_auth_enabled, self.users, self.roles, self.alarms) = Default::default();
         for (bucket, rows) in USERS_AND_ALARMS.into_iter().zip(tables) {

@@ -2,7 +2,9 @@
 
 use crate::member::{Member, delete, hex, limits, put, settings, then};
 use quorate_core::cluster::feature_level::FeatureLevel;
-use quorate_core::command::{Command, DeleteRange, LeaseGrant, LeaseRevoke, Op, Put, RequestError, SizeLimit};
+use quorate_core::command::{
+    Command, DeleteRange, LeaseGrant, LeaseRevoke, Op, Put, RequestError, SizeLimit,
+};
 use quorate_core::kv::auth::{AuthChange, Caller, Permission, PermissionKind};
 use quorate_core::kv::quota::{ExceededLimit, PUT_BYTES, Quota, QuotaChange, Rate};
 use quorate_core::machine::{Machine, check_and_prepare};
@@ -28,7 +30,9 @@ fn with(quotas: impl IntoIterator<Item = Quota>) -> Member {
 fn rejection(member: &mut Member, caller: Caller, command: &Command) -> Option<(String, ExceededLimit)> {
     match member.apply_for(caller, command) {
         Ok(_) => None,
-        Err(RequestError::QuotaExceeded(of)) => Some((String::from_utf8(of.prefix.to_vec()).unwrap(), of.limit)),
+        Err(RequestError::QuotaExceeded(of)) => {
+            Some((String::from_utf8(of.prefix.to_vec()).unwrap(), of.limit))
+        }
         Err(other) => panic!("{other:?}"),
     }
 }
@@ -67,7 +71,10 @@ fn the_limit_of_bytes_is_exact_and_a_prefix_above_it_may_shrink() {
     let bytes = member.machine.view().live_bytes();
     let limited = |bytes| set(Quota { prefix: "a/".into(), bytes: Some(bytes), ..Quota::default() });
     member.apply(&limited(2 * bytes)).unwrap();
-    assert_eq!(write(&mut member, "a/2", &(value.clone() + "v")), Some(("a/".into(), ExceededLimit::Bytes(2 * bytes))));
+    assert_eq!(
+        write(&mut member, "a/2", &(value.clone() + "v")),
+        Some(("a/".into(), ExceededLimit::Bytes(2 * bytes)))
+    );
     assert_eq!(write(&mut member, "a/2", &value), None);
     member.apply(&limited(10)).unwrap();
     assert_eq!(write(&mut member, "a/1", &value[1..]), None);
@@ -79,12 +86,17 @@ fn the_limit_of_bytes_is_exact_and_a_prefix_above_it_may_shrink() {
 fn a_txn_is_judged_by_its_result_and_is_rejected_as_a_whole() {
     let mut member = with([keys("a/", 2)]);
     let puts = |keys: &[&str]| Vec::from_iter(keys.iter().map(|key| Op::Put(put(key, ""))));
-    assert!(txn(&mut member, vec![Op::Put(put("b", "")), Op::Txn(then(puts(&["a/1", "a/2", "a/3"])))]).is_some());
+    assert!(
+        txn(&mut member, vec![Op::Put(put("b", "")), Op::Txn(then(puts(&["a/1", "a/2", "a/3"])))]).is_some()
+    );
     assert_eq!(member.machine.view().key_count(), 0);
     assert_eq!(txn(&mut member, puts(&["a/1", "a/2"])), None);
     let up_to_2 = DeleteRange { range: KeyRange { key: "a".into(), end: "a/2".into() }, prev_kv: false };
     let twice = vec![Op::DeleteRange(delete("a/1")), Op::DeleteRange(up_to_2)];
-    assert!(txn(&mut member, [twice.clone(), puts(&["a/3", "a/4"])].concat()).is_some(), "a key is freed once");
+    assert!(
+        txn(&mut member, [twice.clone(), puts(&["a/3", "a/4"])].concat()).is_some(),
+        "a key is freed once"
+    );
     assert_eq!(txn(&mut member, [puts(&["a/3"]), twice].concat()), None);
 }
 
@@ -108,8 +120,10 @@ fn written_bytes_count_kept_values_and_survive_a_restart() {
 fn v2_nodes_and_their_directories_count_like_keys() {
     let mut member = with([keys("/a/", 3)]);
     let mut set_node = |path: &str, condition| {
-        let write = v2::Write { value: "v".into(), is_directory: false, ttl_s: None, refresh: false, condition };
-        let request = v2::Request { path: v2::NodePath::parse(path).unwrap(), change: v2::Change::Write(write) };
+        let write =
+            v2::Write { value: "v".into(), is_directory: false, ttl_s: None, refresh: false, condition };
+        let request =
+            v2::Request { path: v2::NodePath::parse(path).unwrap(), change: v2::Change::Write(write) };
         rejection(&mut member, Caller::Anonymous, &Command::V2(request)).is_none()
     };
     assert!(!set_node("/a/1/2/3/4", v2::Condition::Set));
@@ -138,7 +152,8 @@ fn the_quota_of_its_keys_limits_the_leases_of_a_user() {
     changes.push(AuthChange::Enable { token_key: "key".into() });
     changes.into_iter().for_each(|change| drop(member.apply(&Command::Auth(change)).unwrap()));
     let view = member.machine.view();
-    let [root, writer, reader] = ["root", "writer", "reader"].map(|name| Caller::User(view.auth().user(name).unwrap().id));
+    let [root, writer, reader] =
+        ["root", "writer", "reader"].map(|name| Caller::User(view.auth().user(name).unwrap().id));
     let grant = |member: &mut Member, caller, id| {
         rejection(member, caller, &Command::LeaseGrant(LeaseGrant { lease: LeaseId(id), ttl_s: 60 }))
     };
@@ -157,7 +172,8 @@ fn the_quota_of_its_keys_limits_the_leases_of_a_user() {
 fn a_quota_needs_its_feature_level_and_a_short_prefix() {
     let view = Member::new(10).machine.view();
     assert_eq!(view.feature_levels().cluster(), FeatureLevel::FIRST);
-    let prepared = check_and_prepare(&view, MemberId(1), Caller::Anonymous, &set(keys("a/", 1)), 0, usize::MAX);
+    let prepared =
+        check_and_prepare(&view, MemberId(1), Caller::Anonymous, &set(keys("a/", 1)), 0, usize::MAX);
     assert_eq!(prepared, Err(RequestError::UpgradeNotFinalized));
     let long = |number: u16, bytes| Quota { prefix: format!("{number:0bytes$}").into(), ..keys("", 1) };
     assert_eq!(view.check_sizes(&set(long(0, 1_025))), Err(RequestError::TooLarge(&SizeLimit::QUOTA_PREFIX)));

@@ -6,9 +6,9 @@ use crate::{
     actors::MemberHandle,
     random,
 };
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use quorate_core::{
-    command::{Command, RequestError},
+    command::Command,
     kv::{
         auth::{Auth, AuthChange, Permission},
         quota::QuotaChange,
@@ -85,22 +85,22 @@ async fn set_quotas(backend: &MemberHandle, quotas: &[Quota]) -> Result<()> {
         while let Err(error) =
             backend.propose(command.clone(), Context::internal(None), &mut Timeline::default()).await
         {
-            match error {
-                // Another member has done all of it.
-                RequestError::Auth(_) => return Ok(()),
-                RequestError::TooLarge(_) => {
-                    bail!("cannot use --users-file: {}", ApiError::from(error).reply().text)
-                }
-                RequestError::UpgradeNotFinalized if Instant::now() >= given_up => {
-                    tracing::warn!(
-                        target: "quorate",
-                        "the quotas of --users-file are not set, because the cluster has not reached the feature level \
-                         of this release. Start all members, and run `quorate upgrade finalize` and `quorate auth apply`"
-                    );
-                    return Ok(());
-                }
-                _ => sleep(PAUSE).await,
+            let view = backend.current();
+            // Another member has done all of it.
+            if view.auth().is_enabled() {
+                return Ok(());
             }
+            let reason = ApiError::from(error).reply().text;
+            ensure!(view.check_sizes(&command).is_ok(), "cannot use --users-file: {reason}");
+            if view.feature_levels().cluster() < command.feature_level() && Instant::now() >= given_up {
+                tracing::warn!(
+                    target: "quorate",
+                    "the quotas of --users-file are not set, because the cluster has not reached the feature level \
+                     of this release. Start all members, and run `quorate upgrade finalize` and `quorate auth apply`"
+                );
+                return Ok(());
+            }
+            sleep(PAUSE).await;
         }
     }
     Ok(())

@@ -55,11 +55,14 @@ async fn instructions(quotas: usize) -> Result<Vec<f64>> {
     let mut results = Vec::new();
     for (dump, (clients, puts)) in (1..).zip(LOADS) {
         control("--zero")?;
-        load::run(clients, Until::Operations(puts), async |_, number| Ok(cluster.put(put(number)).await.map(drop)?))
-            .await?;
+        load::run(clients, Until::Operations(puts), async |_, number| {
+            Ok(cluster.put(put(number)).await.map(drop)?)
+        })
+        .await?;
         control("--dump")?;
         let text = fs::read_to_string(format!("{counts}.{dump}"))?;
-        let total = text.lines().find_map(|line| line.strip_prefix("totals: ")).context("callgrind has no total")?;
+        let total =
+            text.lines().find_map(|line| line.strip_prefix("totals: ")).context("callgrind has no total")?;
         results.push(total.trim().parse::<f64>()? / puts as f64);
     }
     Ok(results)

@@ -2,7 +2,10 @@
 
 use quorate_core::{
     command::{RequestError, limit::Limit},
-    kv::{auth::AuthError, quota::{Exceeded, ExceededLimit}},
+    kv::{
+        auth::AuthError,
+        quota::{Exceeded, ExceededLimit},
+    },
 };
 use quorate_web::api_error::ApiError;
 use std::{sync::Arc, time::Duration};

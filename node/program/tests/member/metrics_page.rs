@@ -61,7 +61,12 @@ fn of_a_member() -> String {
         .unwrap();
     assert!(backup.status.success(), "{backup:?}");
     let mut quota = Command::new(QUORATE);
-    let quota = quota.args("quota set a --keys=9 --endpoints".split(' ')).arg(&member.address).env_clear().output().unwrap();
+    let quota = quota
+        .args("quota set a --keys=9 --endpoints".split(' '))
+        .arg(&member.address)
+        .env_clear()
+        .output()
+        .unwrap();
     assert!(quota.status.success(), "{quota:?}");
     for (method_and_path, body) in [
         ("POST /v3/kv/put", r#"{"key":"YQ=="}"#),
