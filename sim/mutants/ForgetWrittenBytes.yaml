@@ -1,5 +1,5 @@
-harm: The written bytes of a period are not stored, so a member that restarts accepts puts that the others reject.
+harm: A start does not count the newest puts of a period, so that member accepts puts that the others reject.
 changes:
-  - file: core/src/machine/apply.rs
-    old: self.ledger.flush(&mut self.batch);
-    new: self.ledger.flush(&mut WriteBatch::default());
+  - file: core/src/kv/quota/ledger.rs
+    old: record.newest().id.main > through
+    new: "false"

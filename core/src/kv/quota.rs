@@ -24,7 +24,7 @@ use core::fmt;
 use growth::{Charge, Contents, Growth};
 use serde::{Deserialize, Serialize};
 
-/// Bytes that a put counts as written besides its key and value. No encoded key-value has more overhead.
+/// Bytes that a put counts as written besides its key and its encoded value. No encoded key-value has more overhead.
 pub const PUT_BYTES: u64 = 64;
 /// The longest period, in seconds.
 pub const PERIOD_MAX_S: u32 = 86_400;

@@ -110,6 +110,10 @@ impl<R: StateReader> Applier<R> {
         if !tables.has_format {
             tables::write_format(&mut batch);
         }
+        let mut ledger = tables.ledger;
+        if tables.import_check.is_none() {
+            ledger.recount(&store.index);
+        }
         Self {
             own_requests,
             store,
@@ -134,7 +138,7 @@ impl<R: StateReader> Applier<R> {
             has_new_history: false,
             v2,
             auth: Arc::new(tables.auth),
-            ledger: tables.ledger,
+            ledger,
             import_check: tables.import_check,
             batch,
             row_keys: BytesMut::new(),
@@ -196,7 +200,6 @@ impl<R: StateReader> Applier<R> {
     /// valid.
     pub fn take_batch(&mut self) -> (WriteBatch, tables::Applied) {
         self.index_log.flush(&mut self.batch);
-        self.ledger.flush(&mut self.batch);
         let mark =
             tables::Applied { applied: self.applied, revision: self.store.revision, chain: self.digest };
         (core::mem::take(&mut self.batch), mark)
@@ -396,6 +399,7 @@ impl<R: StateReader> Applier<R> {
         // The hash covers the state before the compaction. Revision 0 would mean the newest one, so it gets
         // no hash.
         self.compaction = (request.revision.0 > 0).then(|| HashWalk::new(&self.store, request.revision));
+        self.change_ledger(Ledger::settle);
         self.store.compact_revision = request.revision;
         self.write_small(|_, batch| tables::COMPACT_REVISION.write(&request.revision, batch));
         Ok(Reply::Compact { revision: self.store.revision })

@@ -16,6 +16,7 @@ use crate::command::{Command, ImportStep};
 use crate::consensus::reached;
 use crate::kv::auth;
 use crate::kv::mvcc::{hash::RunningHash, hash_kv::part_of};
+use crate::kv::quota::ledger::Ledger;
 use crate::storage::StateReader;
 use crate::types::MemberId;
 use alloc::{collections::BTreeMap, format, sync::Arc, vec::Vec};
@@ -73,6 +74,7 @@ impl<R: StateReader> Applier<R> {
                         )));
                     }
                     self.set_import_check(None);
+                    self.change_ledger(Ledger::begin_periods);
                     return Ok(());
                 }
             }

@@ -5,9 +5,9 @@ use super::apply::Applier;
 use crate::command::{ApplyError, Command, Reply, RequestError, ValueForm, sum_over_puts};
 use crate::kv::auth::Caller;
 use crate::kv::mvcc::{index::Size, txn};
-use crate::kv::quota::{QuotaChange, Quotas, Usage, growth::Contents};
+use crate::kv::quota::{QuotaChange, Quotas, Usage, growth::Contents, ledger::Ledger};
 use crate::storage::{StateReader, WriteBatch};
-use crate::types::{LeaseId, WallMs};
+use crate::types::{LeaseId, Revision, WallMs};
 use alloc::vec::Vec;
 
 /// A txn that visits more keys is too much work to be checked before it is proposed.
@@ -35,22 +35,22 @@ impl<R: StateReader> Applier<R> {
     }
 
     pub(super) fn release_lease(&mut self, lease: LeaseId) {
-        let mut batch = WriteBatch::default();
-        self.ledger.holders.release(lease, &mut batch);
-        self.absorb_small(batch);
+        self.change_ledger(|ledger, _, batch| ledger.holders.release(lease, batch));
     }
 
     pub(super) fn change_quotas(&mut self, change: &QuotaChange, time: Option<WallMs>) -> Reply {
-        let mut batch = WriteBatch::default();
-        match change {
-            QuotaChange::Set(quota) => {
-                self.ledger.flush(&mut self.batch);
-                self.ledger.set(quota, &mut batch);
-            }
-            QuotaChange::Tick => self.ledger.tick(time.unwrap_or_default(), &mut self.digest, &mut batch),
-        }
-        self.absorb_small(batch);
+        self.change_ledger(|ledger, revision, batch| match change {
+            QuotaChange::Set(quota) => ledger.set(quota, revision, batch),
+            QuotaChange::Tick => ledger.tick(time.unwrap_or_default(), revision, batch),
+        });
         Reply::Published
+    }
+
+    /// `change` also gets the newest revision. Its rows count in the digest.
+    pub(super) fn change_ledger(&mut self, change: impl FnOnce(&mut Ledger, Revision, &mut WriteBatch)) {
+        let mut batch = WriteBatch::default();
+        change(&mut self.ledger, self.store.revision, &mut batch);
+        self.absorb_small(batch);
     }
 }
 

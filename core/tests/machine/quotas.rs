@@ -3,7 +3,7 @@
 use crate::member::{Member, delete, hex, limits, put, settings, then};
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::command::{
-    Command, DeleteRange, LeaseGrant, LeaseRevoke, Op, Put, RequestError, SizeLimit,
+    Command, Compact, DeleteRange, LeaseGrant, LeaseRevoke, Op, Put, RequestError, SizeLimit,
 };
 use quorate_core::kv::auth::{AuthChange, Caller, Permission, PermissionKind};
 use quorate_core::kv::quota::{ExceededLimit, PUT_BYTES, Quota, QuotaChange, Rate};
@@ -101,13 +101,17 @@ fn a_txn_is_judged_by_its_result_and_is_rejected_as_a_whole() {
 }
 
 #[test]
-fn written_bytes_count_kept_values_and_survive_a_restart() {
-    let rate = Rate { bytes: 3 * (PUT_BYTES + 110), period_s: 60 };
+fn written_bytes_count_kept_values_and_survive_a_compaction_and_a_restart() {
+    let rate = Rate { bytes: 5 * (PUT_BYTES + 110), period_s: 60 };
     let quota = Quota { prefix: "a".into(), written: Some(rate), ..Quota::default() };
     let mut member = with([quota.clone()]);
     assert_eq!(write(&mut member, "a", &"v".repeat(100)), None);
-    restart(&mut member);
     let keep = Command::Put(Put { ignore_value: true, ..put("a", "") });
+    member.apply(&keep).unwrap();
+    let revision = member.machine.view().revision();
+    member.apply(&Command::Compact(Compact { revision, physical: false })).unwrap();
+    member.apply(&keep).unwrap();
+    restart(&mut member);
     let kept = [(); 3].map(|()| rejection(&mut member, Caller::Anonymous, &keep));
     assert_eq!(kept, [None, None, Some(("a".into(), ExceededLimit::Written(rate)))]);
     assert!(member.machine.view().check_quotas(&keep).is_err(), "the flood stays out of the log");

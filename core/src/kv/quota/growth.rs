@@ -91,11 +91,10 @@ impl<R: StateReader> Growth<'_, R> {
             }));
         };
         for put in self.puts {
-            let value_bytes = match put.ignore_value {
-                true => self.live(put).map_or(0, |kept| value_field_bytes(&put.key, &kept)),
-                false => self.values.value_of(put).len(),
+            let bytes = match put.ignore_value.then(|| self.live(put)).flatten() {
+                Some(kept) => written_by(&put.key, &kept),
+                None => PUT_BYTES + (put.key.len() + bytes_field_len(self.values.value_of(put).len())) as u64,
             };
-            let bytes = PUT_BYTES + (put.key.len() + value_bytes) as u64;
             add(&put.key, bytes, bytes);
         }
         // The v2 tree keeps no old versions, so only its size counts.
@@ -167,6 +166,11 @@ impl<R: StateReader> Growth<'_, R> {
         let fields = KeyValueRef { key: &put.key, create, modified, version, value: &[], lease };
         (fields.encoded_len() + value_bytes) as u64
     }
+}
+
+/// The bytes that the put of this version has counted as written.
+pub(super) fn written_by(key: &[u8], put: &Version) -> u64 {
+    PUT_BYTES + (key.len() + value_field_bytes(key, put)) as u64
 }
 
 /// The bytes of a version's value, with its tag and length.

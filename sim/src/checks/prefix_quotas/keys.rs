@@ -7,7 +7,7 @@ use quorate_core::types::{KeyRange, LeaseId, LogIndex, Term};
 use quorate_web::proto::mvccpb::KeyValue;
 use std::collections::BTreeMap;
 
-/// The documented bytes that a put counts besides its key and its value.
+/// The documented bytes that a put counts besides its key and its encoded value.
 const PUT_BYTES: usize = 64;
 
 #[derive(Clone, Debug, Default)]
@@ -69,12 +69,10 @@ impl Keys {
         if !put.ignore_lease {
             kv.lease = put.lease.0;
         }
-        let value_bytes = if put.ignore_value {
-            KeyValue { value: kv.value.clone(), ..KeyValue::default() }.encoded_len()
-        } else {
+        if !put.ignore_value {
             kv.value = put.value.clone();
-            put.value.len()
-        };
+        }
+        let value_bytes = KeyValue { value: kv.value.clone(), ..KeyValue::default() }.encoded_len();
         self.has_changed = true;
         (put.key.clone(), (PUT_BYTES + put.key.len() + value_bytes) as u64)
     }
