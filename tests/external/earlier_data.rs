@@ -92,6 +92,28 @@ async fn this_release_opens_a_log_that_skips_revisions_after_a_restore() -> Resu
     Ok(())
 }
 
+/// In the archive, the prefix `a/` allows one key and has it, and its user ann holds one lease. The quota also limits
+/// the written bytes, and has changed after the only snapshot of the backup.
+#[tokio::test]
+async fn this_release_keeps_the_quotas_of_the_first_release_that_has_them() -> Result<()> {
+    for source in ["data", "snapshot", "backup"] {
+        let mut cluster = prepare(false)?;
+        unpack(&archive(&releases(), "quota-data", false), cluster.folder())?;
+        let path = cluster.path(source);
+        let member = &mut cluster.members[0];
+        match source {
+            "data" => fs::rename(path, &member.data_dir)?,
+            _ => backup::restore(&member.binary, &path, member)?,
+        }
+        member.start().await?;
+        let ann = member.client.login("ann", "ann").await?;
+        assert_contains(ann.set("a/2", "").await.expect_err(source).message(), &["\"a/\" allows 1 keys"]);
+        // A restore forgets who holds a lease.
+        assert_eq!(ann.grant(0, 60).await.is_err(), source == "data", "{source}");
+    }
+    Ok(())
+}
+
 /// With the variable `QUORATE_SAVE_RELEASE`, the archives are kept in `tests/releases` for later releases.
 #[tokio::test]
 async fn this_release_opens_archives_of_its_own_data() -> Result<()> {
