@@ -248,7 +248,7 @@ export const claims = {
       await sees(page.getByRole('row', { name: /team-a/ }), text);
     }
     await sees(page.getByRole('row', { name: '<b>team-b/' }), '0 of 1,000');
-    await inspect(page, 'quotas');
+    await inspect(page, 'quotas', { fullPage: true });
     await follow(page, 'team-a/');
     await sees(page, '2 keys');
     for (const prefix of ['team-a/', '<b>team-b/']) await run('delete', prefix);

@@ -141,10 +141,12 @@ async fn one_team_floods_its_prefix_in_each_way_while_another_works() -> Result<
 
 #[tokio::test]
 async fn writes_continue_after_their_period_also_under_another_leader() -> Result<()> {
-    let mut cluster = start(3, &[], "/a/: {written: 40KiB/3s}").await?;
+    let mut cluster = Cluster::start(Server::Quorate, 3, &[]).await?;
+    let set = ["--endpoints", &cluster.address, "quota", "set", "/a/", "--written=40KiB/3s"];
+    eventually("the cluster takes a quota", async || Ok(Some(programs::run_quorate(&set)?))).await?;
     let (_, follower) = cluster.roles().await?;
-    let ann = cluster.members[follower].client.login("ann", PASSWORD).await?;
-    let is_rejected = async || match ann.put(large("/a/key", 0)).await {
+    let client = cluster.members[follower].client.clone();
+    let is_rejected = async || match client.put(large("/a/key", 0)).await {
         Err(error) if error.message().starts_with(REJECTED) => Ok(true),
         other => Ok(other.map(|_| false)?),
     };

@@ -8,14 +8,15 @@ use quorate_web::proto::quoratepb::{Quota, quotas_client::QuotasClient};
 use std::{fs, process::Command};
 
 const QUOTAS: usize = 1_000;
-const KEYS_PER_QUOTA: usize = 10;
+const KEYS_PER_QUOTA: usize = 2;
 const VALUE_BYTES: usize = 256;
 /// With one client, each put has a batch of its own. With many, the batches share their fixed costs.
-const LOADS: [(usize, usize); 2] = [(1, 1_000), (64, 10_000)];
+const LOADS: [(usize, usize); 2] = [(1, 300), (64, 2_000)];
 
 pub async fn run() -> Result<()> {
     programs::output(Command::new("valgrind").arg("--version")).context("install valgrind")?;
     let without = instructions(0).await?;
+    eprintln!("without quotas: {without:.0?}");
     let with = instructions(QUOTAS).await?;
     println!("| clients | instructions of a put | with {QUOTAS} quotas | more |\n|---|---|---|---|");
     for (((clients, _), without), with) in LOADS.into_iter().zip(without).zip(with) {
