@@ -13,6 +13,7 @@ mod maintenance;
 mod manual;
 mod never_stops;
 mod page;
+mod quotas;
 mod recipes;
 mod report;
 mod restore_prefix;
@@ -121,6 +122,8 @@ enum Other {
     Fairness(fairness::Options),
     /// Measure the reads of the web console with a million keys, alone and beside puts.
     Console,
+    /// Count the instructions of a put without quotas and with 1,000 of them. Needs valgrind.
+    Quotas,
     /// Measure the pause of a switch from etcd with 1 GB, and of the way back.
     Switch,
     /// Restore 10,000 keys from a backup of 1 GB. Fails if that takes more than a minute or 512 MiB.
@@ -203,6 +206,7 @@ async fn main() -> Result<()> {
         Some(Other::Maintenance(options)) => maintenance::run(options).await,
         Some(Other::Fairness(options)) => fairness::run(options).await,
         Some(Other::Console) => console::run().await,
+        Some(Other::Quotas) => quotas::run().await,
         Some(Other::Switch) => switch::run().await,
         Some(Other::RestorePrefix(options)) => restore_prefix::run(options).await,
         Some(Other::Zookeeper) => zookeeper::run().await,
