@@ -244,7 +244,7 @@ export const claims = {
     await run('set', '<b>team-b/', '--keys=1000');
     for (const key of ['team-a/1', 'team-a/2']) await put(key, 'x'.repeat(350));
     const page = await open('cluster');
-    for (const text of ['2 of 2', 'of 1 MiB', '850 B of 1 KiB in 1 h']) {
+    for (const text of ['2 of 2', 'of 1.0 MiB', '850 B of 1.0 KiB in 1 h']) {
       await sees(page.getByRole('row', { name: /team-a/ }), text);
     }
     await sees(page.getByRole('row', { name: '<b>team-b/' }), '0 of 1,000');
