@@ -32,7 +32,7 @@ impl Space {
         self.nodes.measure(Some(&start[..]), end.as_deref())
     }
 
-    /// The nodes that a command would set. There are none if its caller lacks the permission, who must not learn
+    /// The nodes that a command would set. There are none without the permission. Such a caller must not learn
     /// anything about quotas.
     pub(crate) fn growth(&self, command: &Command) -> Vec<NodeGrowth> {
         let (request, caller, access) = match command {

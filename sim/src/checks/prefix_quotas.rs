@@ -98,8 +98,17 @@ impl PrefixQuotaCheck {
         let usage =
             view.quota_usage().map(|of| (of.quota.clone(), [of.size.keys, of.size.bytes, of.written]));
         let usage = Vec::from_iter(usage);
-        (usage != *expected)
-            .then(|| format!("has the quotas {usage:?} after entry {index}, instead of {expected:?}"))
+        let in_words = |usage: &[(Quota, [u64; 3])]| {
+            let each = usage.iter().map(|(quota, [keys, bytes, written])| {
+                let prefix = String::from_utf8_lossy(quota.prefix.as_ref());
+                format!("\"{prefix}\" with {keys} keys, {bytes} bytes and {written} written bytes")
+            });
+            Vec::from_iter(each).join("; ")
+        };
+        (usage != *expected).then(|| {
+            let (found, expected) = (in_words(&usage), in_words(expected));
+            format!("has other quotas than the model after entry {index}: [{found}] instead of [{expected}]")
+        })
     }
 
     /// Returns the prefixes that reject the command.

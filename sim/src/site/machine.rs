@@ -130,7 +130,7 @@ impl Disk {
 
     fn open_state_with(&self, log: &Recovered, limits: MachineLimits) -> State<MemoryStore> {
         let member = log.identity.member;
-        // No story needs a later level, whose announcements would change the course of every seed.
+        // No story needs a later level. Its announcements would change the course of every seed.
         let limits = MachineLimits { feature_level: FeatureLevel::FIRST, ..limits };
         State::open(MachineSettings { member, incarnation: log.incarnation, limits }, self.store.clone())
             .expect("the disk works")

@@ -9,8 +9,13 @@ use prometheus_client::{
 use quorate_core::{machine::View, storage::StateReader};
 use serde::{Deserialize, Serialize};
 
-/// The metrics of quotas begin with this. Their labels are parts of keys.
-pub(super) const METRICS: &str = "quorate_prefix_quota_";
+const USED: &str = "quorate_prefix_quota_used";
+const LIMIT: &str = "quorate_prefix_quota_limit";
+
+/// Whether a line of `/metrics` is about a quota. The labels of such a line are parts of keys.
+pub(super) fn is_metric(line: &str) -> bool {
+    line.starts_with(USED) || line.starts_with(LIMIT)
+}
 
 /// A quota with its use.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -66,6 +71,6 @@ pub(crate) fn register<R: StateReader>(view: &View<R>, registry: &mut Registry) 
             limits.get_or_create(&labels).set(number(limit));
         }
     }
-    registry.register(format!("{METRICS}used"), "Use of each limit of the quota of a prefix", used);
-    registry.register(format!("{METRICS}limit"), "Each limit of the quota of a prefix", limits);
+    registry.register(USED, "Use of each limit of the quota of a prefix", used);
+    registry.register(LIMIT, "Each limit of the quota of a prefix", limits);
 }

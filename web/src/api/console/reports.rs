@@ -229,7 +229,7 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
             flags: service.server.options().flags.clone(),
             metrics: metrics::text(service)
                 .lines()
-                .filter(|line| !line.starts_with('#') && !line.starts_with(quotas::METRICS))
+                .filter(|line| !line.starts_with('#') && !quotas::is_metric(line))
                 .map(Into::into)
                 .collect(),
         }),
