@@ -61,7 +61,7 @@ async fn the_keys_are_saved_from_a_copy_of_a_running_member() -> Result<()> {
     let kubeadm = programs::go_build("kubernetes/kube-apiserver", "./kubeadm-copy", "kubeadm-copy")?;
     let mut cluster = Cluster::prepare(Server::Quorate, 1, &[])?;
     let (data, backup) = (cluster.path("m1"), cluster.path("backup"));
-    let copy_to = |copy: &str| programs::output(Command::new(&kubeadm).args([&data, copy])).map(drop);
+    let copy_to = |copy: &str| programs::output(Command::new(&kubeadm).arg(&data).arg(copy)).map(drop);
     cluster.members[0].set("--backup-to", &backup);
     cluster.start_all().await?;
     wait_saved_by(&cluster).await?;
