@@ -31,7 +31,12 @@ impl Mirror {
     /// and returns the differences. After an error, the copy stays as it is, and the next call continues.
     pub async fn changed(&mut self) -> Result<Vec<Change>> {
         loop {
-            let changes = if self.has_gap { self.reload().await? } else { self.follow().await? };
+            let changes = if self.has_gap {
+                // An outage can lie within this read, while the watch cannot notice the end of its stream.
+                self.reload().await.inspect(|_| self.watch.note_resumption())?
+            } else {
+                self.follow().await?
+            };
             if !changes.is_empty() {
                 return Ok(changes);
             }

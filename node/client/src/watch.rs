@@ -132,9 +132,13 @@ impl Watch {
         self.was_connected && !self.feed.is_connected()
     }
 
-    /// The time at which the watch has last recovered from a broken stream.
+    /// The time at which the watch has last recovered from a broken stream, or its mirror from a gap.
     pub(crate) fn resumed(&self) -> Option<Instant> {
         self.resumed
+    }
+
+    pub(crate) fn note_resumption(&mut self) {
+        self.resumed = Some(Instant::now());
     }
 
     /// The next response of any member.
@@ -147,7 +151,7 @@ impl Watch {
             let stream = Box::pin(self.client.members.ask(self.client.answer_limit(), open)).await?;
             self.feed.connect(stream);
             if std::mem::replace(&mut self.was_connected, true) {
-                self.resumed = Some(Instant::now());
+                self.note_resumption();
             }
         }
     }
