@@ -37,7 +37,9 @@ pub(crate) struct AuthChecks {
 
 impl Check for AuthChecks {
     fn on_member(&mut self, cluster: &ClusterView, member: usize, event: &Event) {
-        if let Event::Applied { index, refused } = *event {
+        if let Event::Applied { index, refused } = *event
+            && cluster.outline.authenticates
+        {
             self.check_applied(cluster, member, index, refused);
         }
     }

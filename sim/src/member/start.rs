@@ -133,7 +133,7 @@ impl Hosts<'_> {
             machine.mark_diverged();
         }
         let applied = Applied::default();
-        if self.world.outline.authenticates {
+        if self.world.outline.authenticates || self.world.outline.mix.quotas {
             machine.observe(Box::new(applied.clone()));
         }
         self.run_process(member, recovered, machine, configuration, applied);
