@@ -121,6 +121,24 @@ fn written_bytes_count_kept_values_and_survive_a_compaction_and_a_restart() {
 }
 
 #[test]
+fn a_txn_that_deletes_and_puts_one_key_counts_in_its_order_also_after_a_restart() {
+    let written = Some(Rate { bytes: 10_000, period_s: 60 });
+    let mut member = with([Quota { written, ..keys("a/", 1) }]);
+    write(&mut member, "a/1", &"v".repeat(100));
+    let range = KeyRange { key: "a/".into(), end: "\0".into() };
+    let delete_all = || Op::DeleteRange(DeleteRange { range: range.clone(), prev_kv: false });
+    let keep = Op::Put(Put { ignore_value: true, ..put("a/1", "") });
+    assert_eq!(txn(&mut member, vec![delete_all(), keep]), None);
+    let both = ["a/2", "a/3"].map(|key| Op::Put(put(key, "")));
+    assert!(txn(&mut member, [vec![delete_all()], both.to_vec()].concat()).is_some());
+    assert_eq!(txn(&mut member, [both.to_vec(), vec![delete_all()]].concat()), None);
+    let counted = |member: &Member| member.machine.view().quota_usage().next().unwrap().written;
+    let before = counted(&member);
+    restart(&mut member);
+    assert_eq!(counted(&member), before);
+}
+
+#[test]
 fn v2_nodes_and_their_directories_count_like_keys() {
     let mut member = with([keys("/a/", 3)]);
     let mut set_node = |path: &str, condition| {

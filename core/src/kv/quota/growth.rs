@@ -1,7 +1,7 @@
 //! The effect that a command would have on the size of a prefix.
 
 use super::{PUT_BYTES, Quota, Quotas};
-use crate::command::{Command, Op, Put, ValueForm};
+use crate::command::{Command, DeleteRange, Op, Put, ValueForm};
 use crate::kv::auth::Interval;
 use crate::kv::browse::Size;
 use crate::kv::mvcc::{
@@ -24,9 +24,19 @@ pub(crate) struct Growth<'a, R: StateReader> {
     pub contents: Contents<'a, R>,
     values: ValueForm,
     /// No key occurs twice.
-    puts: &'a [&'a Put],
+    puts: &'a [PlacedPut<'a>],
     deletes: &'a [&'a KeyRange],
     nodes: &'a [NodeGrowth],
+}
+
+/// A put, and its place among the deletes of its txn. As in etcd, the check for duplicate keys misses some overlaps.
+#[derive(Clone, Copy)]
+struct PlacedPut<'a> {
+    put: &'a Put,
+    /// The number of earlier deletes.
+    after: usize,
+    /// One of them has removed its key. Only a range without an end can do that.
+    is_deleted_before: bool,
 }
 
 /// The part of a command under one quota.
@@ -62,13 +72,24 @@ impl<R: StateReader> Contents<'_, R> {
         let v2 = self.v2;
         let none = Growth { contents: self, values, puts: &[], deletes: &[], nodes: &[] };
         match command {
-            Command::Put(put) => judge(&Growth { puts: &[put], ..none }),
+            Command::Put(put) => {
+                judge(&Growth { puts: &[PlacedPut { put, after: 0, is_deleted_before: false }], ..none })
+            }
             Command::Txn(request) => {
                 let mut puts = Vec::new();
                 let mut deletes = Vec::new();
+                let mut deleted_from: Option<&Bytes> = None;
                 txn::visit_taken(request, path, |op| match op {
-                    Op::Put(put) => puts.push(put),
-                    Op::DeleteRange(delete) => deletes.push(&delete.range),
+                    Op::Put(put) => {
+                        let is_deleted_before = deleted_from.is_some_and(|first| *first <= put.key);
+                        puts.push(PlacedPut { put, after: deletes.len(), is_deleted_before });
+                    }
+                    Op::DeleteRange(DeleteRange { range, .. }) => {
+                        if range.end[..] == *b"\0" {
+                            deleted_from = deleted_from.into_iter().chain([&range.key]).min();
+                        }
+                        deletes.push(range);
+                    }
                     Op::Range(_) | Op::Txn(_) => {}
                 });
                 judge(&Growth { puts: &puts, deletes: &deletes, ..none })
@@ -90,8 +111,9 @@ impl<R: StateReader> Growth<'_, R> {
                 written,
             }));
         };
-        for put in self.puts {
-            let bytes = match put.ignore_value.then(|| self.live(put)).flatten() {
+        // A start counts these bytes again from the index, so they must be exact.
+        for placed @ PlacedPut { put, .. } in self.puts {
+            let bytes = match put.ignore_value.then(|| self.replaced_by(placed)).flatten() {
                 Some(kept) => written_by(&put.key, &kept),
                 None => PUT_BYTES + (put.key.len() + bytes_field_len(self.values.value_of(put).len())) as u64,
             };
@@ -110,7 +132,7 @@ impl<R: StateReader> Growth<'_, R> {
         });
     }
 
-    /// The size of the prefix after the command. A key that a txn both puts and deletes counts as put afterwards.
+    /// The size of the prefix after the command.
     pub(super) fn size_after(&self, quota: &Quota, mut size: Size) -> Size {
         let deleted = self.deleted_in(&quota.interval());
         for freed in deleted.iter().map(|interval| self.contents.measure(interval)) {
@@ -120,10 +142,15 @@ impl<R: StateReader> Growth<'_, R> {
             size.keys += u64::from(before.is_none());
             size.bytes = size.bytes + bytes - before.unwrap_or(0);
         };
-        for put in self.puts.iter().filter(|put| put.key.starts_with(&quota.prefix)) {
-            let live = self.live(put);
-            let before = live.filter(|_| !deleted.iter().any(|interval| interval.contains(&put.key)));
-            replace(before.map(|before| before.length.into()), self.encoded_bytes(put, live));
+        for placed @ PlacedPut { put, after, .. } in self.puts {
+            let is_deleted_later = || {
+                deleted.iter().any(|interval| interval.contains(&put.key))
+                    && self.deletes[*after..].iter().any(|range| covered(range).contains(&put.key))
+            };
+            if put.key.starts_with(&quota.prefix) && !is_deleted_later() {
+                let live = self.replaced_by(placed);
+                replace(live.map(|before| before.length.into()), self.encoded_bytes(put, live));
+            }
         }
         for node in self.nodes.iter().filter(|node| node.path.as_str().as_bytes().starts_with(&quota.prefix))
         {
@@ -134,11 +161,8 @@ impl<R: StateReader> Growth<'_, R> {
 
     /// The parts of `whole` that the command deletes, without overlaps.
     fn deleted_in(&self, whole: &Interval) -> Vec<Interval> {
-        let part = |range: &&KeyRange| {
-            let end = KeyBounds::of(range).end().map(Bytes::copy_from_slice);
-            Interval { start: range.key.clone(), end }.intersection(whole)
-        };
-        let mut parts: Vec<Interval> = self.deletes.iter().filter_map(part).collect();
+        let mut parts: Vec<Interval> =
+            self.deletes.iter().filter_map(|range| covered(range).intersection(whole)).collect();
         parts.sort_unstable();
         parts.dedup_by(|next, merged| {
             let overlaps = !merged.is_below(&next.start);
@@ -150,8 +174,8 @@ impl<R: StateReader> Growth<'_, R> {
         parts
     }
 
-    fn live(&self, put: &Put) -> Option<Version> {
-        self.contents.store.index.get(&put.key)?.live()
+    fn replaced_by(&self, placed: &PlacedPut<'_>) -> Option<Version> {
+        self.contents.store.index.get(&placed.put.key)?.live().filter(|_| !placed.is_deleted_before)
     }
 
     /// The length of the version that a put adds after `live`.
@@ -166,6 +190,10 @@ impl<R: StateReader> Growth<'_, R> {
         let fields = KeyValueRef { key: &put.key, create, modified, version, value: &[], lease };
         (fields.encoded_len() + value_bytes) as u64
     }
+}
+
+fn covered(range: &KeyRange) -> Interval {
+    Interval { start: range.key.clone(), end: KeyBounds::of(range).end().map(Bytes::copy_from_slice) }
 }
 
 /// The bytes that the put of this version has counted as written.
