@@ -48,10 +48,11 @@ async fn used_cluster() -> Result<Cluster> {
 async fn metrics_have_the_names_that_dashboards_use() -> Result<()> {
     let cluster = used_cluster().await?;
     // Some metrics appear only after their first event: there are no snapshots, failures or audit records
-    // here, and etcd delays its first pings. Some metrics require a flag, and `quorate backup` has its own.
+    // here, and etcd delays its first pings. Some require a flag or a quota, and `quorate backup` has its own.
     let untold = [
         "quorate_audit_",
         "quorate_backup_",
+        "quorate_prefix_quota_",
         "quorate_spans_",
         "etcd_network_snapshot_",
         "etcd_network_peer_sent_failures",

@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Coordination", &["lock", "elect", "queue", "service", "publish", "subscribe", "barrier"]),
     ("Health", &["status", "top", "endpoint", "alarm"]),
     ("Cluster", &["member", "move-leader", "compaction", "defrag", "upgrade"]),
-    ("Access", &["user", "role", "auth"]),
+    ("Access", &["user", "role", "auth", "quota"]),
     ("Data", &["snapshot", "backup", "shadow", "migrate", "check", "recover"]),
     ("Other", &["demo", "version", "completions"]),
 ];

@@ -479,10 +479,10 @@ async fn status_contains_versions_sizes_and_indexes() {
             version: "3.7.5".into(),
             db_size: 20_480,
             leader: MEMBER.0,
-            // One entry founded the cluster and one began the leader's term.
-            raft_index: 5,
+            // One entry founded the cluster, one began the leader's term, and one announced its feature level.
+            raft_index: 6,
             raft_term: 2,
-            raft_applied_index: 5,
+            raft_applied_index: 6,
             errors: vec![],
             db_size_in_use: 20_480,
             is_learner: false,
