@@ -223,7 +223,9 @@ async fn save(folder: &Path, encrypted: bool) -> Result<Value> {
     backup::wait_saved_by(&cluster).await?;
     backup::save(&cluster, &["--user=root:root"])?;
     let member = &mut cluster.members[0];
-    change_alarm(member, &log_in(member)?, "ACTIVATE")?;
+    let token = log_in(member)?;
+    let status = ask(member, Some(&token), "v3/maintenance/status", "{}")?;
+    change_alarm(member, &token, "ACTIVATE", &status["header"]["member_id"])?;
     let answers = answers(member)?;
     // The newest entries are only in the log.
     member.kill()?;
@@ -268,7 +270,11 @@ async fn restore(folder: &Path, encrypted: bool) -> Result<()> {
 
 fn write_probe(member: &Member) -> Result<()> {
     let token = log_in(member)?;
-    change_alarm(member, &token, "DEACTIVATE")?;
+    // A backup may have saved the alarm, which then names a member of the earlier cluster.
+    let listed = ask(member, Some(&token), "v3/maintenance/alarm", r#"{"action": "GET"}"#)?;
+    for alarm in listed["alarms"].as_array().into_iter().flatten() {
+        change_alarm(member, &token, "DEACTIVATE", &alarm["memberID"])?;
+    }
     ask(member, Some(&token), "v3/kv/put", &json!({"key": PROBE, "value": PROBE}).to_string()).map(drop)
 }
 
@@ -282,8 +288,7 @@ fn prepare(encrypted: bool) -> Result<Cluster> {
 }
 
 /// Raises or disarms the member's own NOSPACE alarm.
-fn change_alarm(member: &Member, token: &str, action: &str) -> Result<()> {
-    let id = ask(member, Some(token), "v3/maintenance/status", "{}")?["header"]["member_id"].clone();
+fn change_alarm(member: &Member, token: &str, action: &str, id: &Value) -> Result<()> {
     let change = json!({"action": action, "alarm": "NOSPACE", "memberID": id}).to_string();
     ask(member, Some(token), "v3/maintenance/alarm", &change).map(drop)
 }
