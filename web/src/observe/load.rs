@@ -53,7 +53,7 @@ struct Shard(Mutex<Option<Box<Counted>>>);
 #[derive(Debug, Default)]
 struct Counted {
     periods: [Period; PERIODS],
-    /// The written bytes since the start. A full store takes no writes, so the periods soon forget who has filled it.
+    /// The written bytes since the start. A full store takes no writes, so the periods soon forget its largest writer.
     writers: Sketch<(Prefix, Sender)>,
 }
 
