@@ -10,6 +10,8 @@
 //!
 //! - A member neither campaigns nor grants a pre-vote while it writes its term or vote, and its timer starts anew when
 //!   its vote leaves. So the next term can begin only once a quorum has nothing left to add to this one.
+//! - A member that grants a pre-vote waits for the syncs of that campaign before it begins its own. Otherwise, several
+//!   members would become candidates before the first request for votes has left, and would outvote the slowest voters.
 //! - A candidate that times out asks for pre-votes, but still counts the votes of its term.
 //! - Without pre-votes, nobody can ask that. Then the timeout grows with each term that has no leader, and of two
 //!   candidates that have split the vote, one lets the other begin the next term.
@@ -44,6 +46,8 @@ pub(super) struct Campaign {
     awaits_leader_until: Monotonic,
     /// This member has given way to a rival. It does so only once, because the rival may be deaf.
     has_withdrawn: bool,
+    /// This member has postponed its campaign for a granted pre-vote. Only once, for the same reason.
+    has_postponed: bool,
     /// The terms that this member has entered since it knew a leader. Counted only without pre-votes.
     leaderless_terms: u32,
 }
@@ -54,7 +58,12 @@ impl Shared {
     pub(super) fn backoff(&self) -> Duration {
         let Some(failed) = self.campaign.leaderless_terms.checked_sub(1) else { return Duration::ZERO };
         let grown = self.settings.election_timeout * ((1 << failed.min(DOUBLINGS_MAX)) - 1);
-        grown + 2 * self.durability.latency().min(self.slow_write_max())
+        grown + 2 * self.sync_time()
+    }
+
+    /// The time of a sync on any member, judged by this member's last one.
+    fn sync_time(&self) -> Duration {
+        self.durability.latency().min(self.slow_write_max())
     }
 
     /// The addition after which the request of a rival with the same timeouts has arrived, if there are no pre-votes.
@@ -62,9 +71,7 @@ impl Shared {
         if self.settings.pre_vote || !self.campaign.has_withdrawn {
             return Duration::ZERO;
         }
-        self.settings.election_timeout / 2
-            + self.backoff()
-            + self.durability.latency().min(self.slow_write_max())
+        self.settings.election_timeout / 2 + self.backoff() + self.sync_time()
     }
 
     /// Of two rivals, the one with the longer log goes first, or else the one with the lower id.
@@ -164,6 +171,9 @@ impl Shared {
         let message = RaftMessage::PreVoteReply { granted }.into();
         let envelope = Envelope { from: self.member(), to: from, term, message };
         if granted {
+            if !core::mem::replace(&mut self.campaign.has_postponed, true) {
+                self.election_at = self.election_at.max(self.now + 2 * self.sync_time());
+            }
             out.push(ConsensusEffect::Send(envelope));
         } else if let Some(envelope) = self.durability.after_hard_state(envelope) {
             out.push(ConsensusEffect::Send(envelope));
