@@ -11,6 +11,7 @@ pub mod limit;
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::cluster::lineage::LineageStep;
 use crate::command::limit::Limit;
+use crate::history::{Holder, Outline};
 use crate::kv::auth::{AuthChange, AuthError};
 use crate::kv::quota::{Exceeded, QuotaChange};
 use crate::types::entry::ChangeError;
@@ -51,7 +52,7 @@ pub enum Command {
     Auth(AuthChange),
     /// A change to the v2 tree, or to its users and roles, with the caller whose permissions it needs.
     V2Guarded(v2::Guarded),
-    /// Proposed by each member, see [`crate::cluster::admission::OwnLog`].
+    /// Only in logs of 0.1.0-rc.1.
     ConfirmLog(ConfirmedLog),
     /// Proposed by a member whose release supports another feature level than it last announced.
     AnnounceLevel(LevelAnnouncement),
@@ -65,6 +66,8 @@ pub enum Command {
     FinalizeUpgrade(FeatureLevel),
     /// Changes the quota of a prefix, or the periods of all quotas.
     Quota(QuotaChange),
+    /// Raises the alarm [`AlarmKind::Superseded`], and records the place of the newer data.
+    Superseded(Superseded),
 }
 
 impl Command {
@@ -130,7 +133,7 @@ pub enum AlarmKind {
     /// Raised by a member whose disk is nearly full, and cleared by this member once there is room. Clients
     /// see it as `NoSpace`. A member has at most one of the two, and `NoSpace` replaces this one.
     DiskFull,
-    /// Raised if another cluster or the backup proves that this cluster has gone back in time. Clients see it as
+    /// Raised if a member, another cluster or the backup proves that this cluster has gone back in time. Clients see it as
     /// `Corrupt`. Only an operator disarms it.
     Superseded,
 }
@@ -175,8 +178,17 @@ pub struct MemberAttributes {
     pub client_urls: Vec<String>,
 }
 
-/// A member confirms that its log durably holds all committed entries through `last`. A process under its id
-/// whose log ends earlier runs on an old copy of the data.
+/// The evidence that a cluster has gone back in time.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Superseded {
+    /// Has the newer data.
+    pub holder: Holder,
+    /// That of the holder, if it is known.
+    pub history: Option<Outline>,
+}
+
+/// Nothing reads these confirmations. They are still applied, because they are a part of the digest: a member that
+/// replays an old log must get the same digest as one that has applied it before the upgrade.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ConfirmedLog {
     /// The owner of the log.

@@ -51,7 +51,7 @@
 //! every role has, [`leader`] what only a leader has. [`mod@log`] has the steps that change the log.
 //! [`replication`] sends entries and [`follower`] accepts them. [`proposal`] and [`read_index`] each contain
 //! both the follower's side and the leader's side. [`priority`] moves the leadership to a preferred member,
-//! and [`trouble`] away from a member that cannot do its work.
+//! and [`trouble`] away from a member that cannot do its work. [`witness`] reveals disks that went back in time.
 //!
 //! The members change one step at a time, see [`reconfiguration`]. Messages of a removed member are ignored,
 //! unless it still leads.
@@ -82,6 +82,7 @@ mod settings;
 mod shared;
 mod snapshot;
 mod trouble;
+mod witness;
 
 pub use crate::types::entry::{ChangeError, Configuration, Entry, MemberHistory, MembershipChange, Payload};
 pub use digest::{DigestMessage, DigestOf};
@@ -109,7 +110,9 @@ use self::{
     proposal::{Content, PENDING_TIMEOUTS_MAX, Proposals},
     read_index::Reads,
     shared::{Announced, Health, Preference, Shared},
+    witness::Witness,
 };
+use crate::history::{Mark, Receipts};
 use crate::kv::lease::LeaseClockCounts;
 use crate::types::{
     LocalRequestId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, SegmentId, Term, WallMs,
@@ -170,7 +173,6 @@ impl Consensus {
         applied: LogIndex,
         now: Now,
     ) -> Self {
-        let may_reuse_term = !recovered.holds_only_bootstrap();
         let Recovered { term, vote, commit, before, entries, planner, .. } = recovered;
         let mut membership = Membership::new(applied, configuration);
         // The state store knows only applied configurations. Without the later ones, a restarted member could
@@ -209,7 +211,7 @@ impl Consensus {
             ask_again_at: now.monotonic,
             campaign_term: term,
             campaign: Campaign::default(),
-            may_reuse_term,
+            witness: Witness::default(),
             log,
             membership,
             history,
@@ -235,6 +237,7 @@ impl Consensus {
             log_check,
             purge: None,
         };
+        shared.recover_receipts();
         shared.arm_first();
         let consensus = Self { shared, state: State::Follower };
         consensus.check_invariants();
@@ -379,7 +382,7 @@ impl Consensus {
             }
             leader.rounds.take(&mut shared.reads);
             if leader.begin_round(shared, out) {
-                leader.send_heartbeats(shared, out);
+                leader.send_heartbeats(&Receipts::default(), shared, out);
             }
             leader.replicate(shared, out);
             leader.drop_removed_peers(shared, out);
@@ -428,7 +431,7 @@ impl Consensus {
         self.shared.proposals.waited_for_after(sequence)
     }
 
-    /// Term, leader and positions in the log. The log half adds the counts of leases and the shortage.
+    /// Term, leader and positions in the log. The log half adds the counts of leases, the shortage and the fork.
     #[must_use]
     pub fn status(&self) -> RaftStatus {
         let shared = &self.shared;
@@ -445,9 +448,16 @@ impl Consensus {
             proposals_pending: shared.proposals.len() as u64,
             trouble: shared.trouble(),
             shortage: None,
+            fork: None,
             led: shared.led,
             leases: LeaseClockCounts::default(),
         }
+    }
+
+    /// For observers.
+    #[must_use]
+    pub const fn settings(&self) -> &Settings {
+        &self.shared.settings
     }
 
     pub(crate) const fn election_timeout(&self) -> core::time::Duration {
@@ -505,6 +515,12 @@ impl Consensus {
         self.shared.log.term(index)
     }
 
+    /// The mark of an entry; `None` beyond the end, and if the WAL no longer has the next entry.
+    #[must_use]
+    pub fn mark(&self, index: LogIndex) -> Option<Mark> {
+        self.shared.mark_of(index)
+    }
+
     /// The first entry of the current term, if this member leads.
     #[must_use]
     pub fn term_start(&self) -> Option<LogIndex> {
@@ -541,6 +557,8 @@ impl Consensus {
             self.shared.ask_peer_for_state(from, out);
         }
         match &message {
+            // The check of the history has seen it.
+            Message::Receipt(_) => return,
             // Digests are independent of the term.
             Message::Digest(message) => {
                 return out.push(ConsensusEffect::State(ToStateHalf::Digest { from, message: *message }));
@@ -577,7 +595,7 @@ impl Consensus {
             Message::Forward(message) => self.on_forward_message(from, message, out),
             Message::Lease(message) => self.shared.on_lease_message(from, message, out),
             Message::Snapshot(message) => self.on_snapshot_message(from, message, out),
-            Message::Digest(_) => {}
+            Message::Digest(_) | Message::Receipt(_) => {}
         }
     }
 
@@ -606,9 +624,10 @@ impl Consensus {
                     leader.on_append_rejected(from, previous, hint, round, shared, out);
                 }
             }
-            RaftMessage::Heartbeat { commit, round, replicated } => {
+            RaftMessage::Heartbeat { commit, receipts, round, replicated } => {
                 if self.follow(from, out) {
-                    self.shared.on_heartbeat(from, commit, round, replicated, out);
+                    self.shared.on_receipts(from, &receipts, out);
+                    self.shared.on_heartbeat(from, commit.index, round, replicated, out);
                     self.shared.report_if_unusual(from, out);
                     self.shared.resend_missing(from, out);
                 }

@@ -54,6 +54,7 @@ pub use quorate_knobs as knobs;
 pub mod cluster;
 pub mod command;
 pub mod consensus;
+pub mod history;
 pub mod kv;
 pub mod machine;
 pub mod member;
@@ -81,6 +82,7 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn core::fmt::Debug)] = named_constants! {
     crate::cluster::auto_join => REPLACEMENTS_MAX REPLACEMENTS_PERIOD REPLACEMENT_PAUSE REPLACEMENT_PAUSE_MAX;
     crate::cluster::auto_join::applicant => CALLERS_MAX;
     crate::cluster::lineage => FORKS_MAX;
+    crate::history => BEGINS_MAX;
     crate::kv::browse => PAGE_ENTRIES_MAX PAGE_KEY_BYTES;
     crate::kv::browse::search => SLICE_BYTES;
     crate::kv::mvcc::deletion => PIECE_KEYS_MAX;

@@ -38,6 +38,7 @@ pub use view::{View, check_and_prepare};
 
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{AlarmKind, ApplyError, Command};
+use crate::history::Mark;
 use crate::kv::lease::Lease;
 use crate::kv::mvcc::allowance::Allowance;
 use crate::kv::mvcc::{Cleaning, CleaningLimits};
@@ -151,8 +152,8 @@ pub struct Machine<R: StateReader> {
 ///
 /// # Errors
 /// The store is unreadable, damaged, incomplete or of another format.
-pub fn stored_applied<R: StateReader>(reader: &R) -> Result<Option<LogId>, ReadFailed> {
-    if rows::is_empty(reader)? { Ok(None) } else { Ok(Some(tables::Tables::load(reader)?.applied.applied)) }
+pub fn stored_applied<R: StateReader>(reader: &R) -> Result<Option<Mark>, ReadFailed> {
+    if rows::is_empty(reader)? { Ok(None) } else { Ok(Some(tables::Tables::load(reader)?.mark())) }
 }
 
 /// The revision of a store; 0 if the store is empty.
@@ -427,7 +428,7 @@ impl<R: StateReader> Machine<R> {
 
     fn write_behind(&mut self, out: &mut Vec<MachineEffect<R>>) {
         let (mut batch, mark) = self.applier.take_batch();
-        mark.write(&mut batch);
+        mark.write((self.applier.chain, self.applier.changed), &mut batch);
         let number = self.behind.add(&batch, reached(&self.applier));
         out.push(MachineEffect::Persist { number, batch, applied: self.applied() });
     }

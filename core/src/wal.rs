@@ -15,6 +15,7 @@ pub use recovery::Recovery;
 
 use crate::cluster::lineage::{KeptLog, LineageStep, NewLineage};
 use crate::command::{BumpRevision, Command, encode_command};
+use crate::history::{Chain, Mark, Receipts};
 use crate::kv::mvcc::hash::RunningHash;
 use crate::storage::WalOp;
 use crate::types::entry::{Configuration, Entry, Payload};
@@ -57,11 +58,11 @@ pub enum Record {
     },
     /// Carries only the position of the last sync.
     Idle,
-    /// Voids all earlier entries, because a state came from another member.
-    Install {
-        /// The last entry that this state has applied. The log continues after it.
+    /// As [`Self::Install`], in a log of version 1 or 2.
+    InstallWithoutChain {
+        /// The last entry that this state has applied.
         last: LogId,
-        /// The directory in which the state lies, already synced.
+        /// The directory in which the state lies.
         state: StateNumber,
     },
     /// The directory of the state from here on. Written when another state replaces the current one under the
@@ -72,6 +73,18 @@ pub enum Record {
     Identity(Identity),
     /// The lineage from here on, repeated after each segment header. It outlives the loss of the state.
     Lineage(LineageId),
+    /// Voids all earlier entries, because a state came from another member.
+    Install {
+        /// The last entry that this state has applied. The log continues after it.
+        last: Mark,
+        /// The directory in which the state lies, already synced.
+        state: StateNumber,
+    },
+    /// The chain of the last entry, unless it is 0. It follows each segment header and each truncation, because the
+    /// entries from which it was computed may be released.
+    Chain(Chain),
+    /// The receipts from here on, repeated after each segment header. No message waits for this record.
+    Receipts(Receipts),
 }
 
 /// The identity of a log and its hard state at the start of a segment.
@@ -165,6 +178,8 @@ impl Recovered {
         self.identity.cluster = self.identity.successor(self.incarnation);
         self.planner.append(&Record::Identity(self.identity.clone()));
         self.planner.append(&Record::Lineage(lineage.id));
+        // The survivor may know of commits that it lacks, and could then never elect itself.
+        self.planner.append(&Record::Receipts(Receipts::default()));
         // Starts a new term, because a configuration in the bootstrap term would count as a list of founders.
         (self.term, self.vote) = (self.term.next(), None);
         self.planner.append(&Record::HardState { term: self.term, vote: None });

@@ -9,13 +9,14 @@ use quorate_core::cluster::lineage::{Fork, KeptLog, LineageStep, NewLineage};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, BumpRevision, Checkpointed, Command, Compact, Compare, CompareResult,
     CompareTarget, ConfirmedLog, DeleteRange, ImportStep, LEASE_TTL_MAX_S, LeaseCheckpoint, LeaseExpire,
-    LeaseGrant, LeaseRevoke, MemberAttributes, Op, Put, Range, SortOrder, SortTarget, Txn,
+    LeaseGrant, LeaseRevoke, MemberAttributes, Op, Put, Range, SortOrder, SortTarget, Superseded, Txn,
 };
 use quorate_core::consensus::{
     ChangeError, Configuration, DigestMessage, DigestOf, Entry, Envelope, Fitness, ForwardError,
     ForwardMessage, LeaseMessage, MembershipChange, Message, Payload, Proposal, RaftMessage, ReadMessage,
     Reconfiguration, Room, Snapshot, SnapshotMessage,
 };
+use quorate_core::history::{Chain, Holder, Mark, Outline, Point, Receipts};
 use quorate_core::kv::auth::{AuthChange, Permission, PermissionKind};
 use quorate_core::kv::lease::{LeaseCall, LeaseTime};
 use quorate_core::kv::quota::{Quota, QuotaChange, Rate};
@@ -97,6 +98,15 @@ fn configuration() -> Configuration {
     }
 }
 
+fn mark(term: u64, index: u64) -> Mark {
+    Mark::new(id(term, index), Chain(0xc4a1))
+}
+
+fn outline() -> Outline {
+    let point = |index, revision| Point { mark: mark(3, index), revision: Revision(revision) };
+    Outline::between(point(250, 180), point(300, 200))
+}
+
 fn payloads() -> Vec<Payload> {
     let command = Bytes::from_static(b"command");
     vec![
@@ -104,6 +114,7 @@ fn payloads() -> Vec<Payload> {
         Payload::Command { request: request(7), command },
         Payload::Configuration { request: None, configuration: configuration() },
         Payload::Configuration { request: Some(request(7)), configuration: configuration() },
+        Payload::Begin(0xbe61),
     ]
 }
 
@@ -113,6 +124,7 @@ fn payload_number(payload: &Payload) -> u8 {
         Payload::Empty => 0,
         Payload::Command { .. } => 1,
         Payload::Configuration { .. } => 2,
+        Payload::Begin(_) => 3,
     }
 }
 
@@ -124,6 +136,7 @@ fn concern_number(message: &Message) -> u8 {
         Message::Lease(_) => 3,
         Message::Snapshot(_) => 4,
         Message::Digest(_) => 5,
+        Message::Receipt(_) => 6,
     }
 }
 
@@ -191,6 +204,7 @@ fn command_number(command: &Command) -> u8 {
         Command::Lineage(_) => 17,
         Command::FinalizeUpgrade(_) => 18,
         Command::Quota(_) => 19,
+        Command::Superseded(_) => 20,
     }
 }
 
@@ -200,16 +214,18 @@ fn raft_messages() -> Vec<RaftMessage> {
         .zip(300..)
         .map(|(payload, index)| Entry { id: id(3, index), payload })
         .collect();
+    let mut receipts = Receipts::default();
+    receipts.raise(MemberId(2), mark(3, 290));
     vec![
         RaftMessage::PreVote { end: id(3, 300) },
         RaftMessage::PreVoteReply { granted: true },
         RaftMessage::RequestVote { end: id(3, 300), transfer: true },
         RaftMessage::Vote { granted: false },
-        RaftMessage::Append { previous: id(2, 299), entries, commit: LogIndex(298), round: 9 },
-        RaftMessage::Append { previous: LogId::default(), entries: vec![], commit: LogIndex(0), round: 0 },
+        RaftMessage::Append { previous: mark(2, 299), entries, commit: LogIndex(298), round: 9 },
+        RaftMessage::Append { previous: Mark::default(), entries: vec![], commit: LogIndex(0), round: 0 },
         RaftMessage::Appended { matched: LogIndex(302), round: 9 },
         RaftMessage::AppendRejected { previous: id(2, 299), hint: id(1, 200), round: 9 },
-        RaftMessage::Heartbeat { commit: LogIndex(302), round: 10, replicated: LogIndex(150) },
+        RaftMessage::Heartbeat { commit: mark(3, 302), receipts, round: 10, replicated: LogIndex(150) },
         RaftMessage::HeartbeatReply { round: 10 },
         RaftMessage::TimeoutNow,
         RaftMessage::Fitness(Fitness {
@@ -347,7 +363,7 @@ fn snapshot_messages() -> Vec<SnapshotMessage> {
             revision: Revision(200),
             compact_revision: Revision(-1),
             configuration: configuration(),
-            confirmed_logs: [(MemberId(2), id(3, 290))].into(),
+            history: outline(),
             bytes: 70_000,
         })),
         SnapshotMessage::Fetch { snapshot, run: 1, after: None },
@@ -384,7 +400,13 @@ fn messages() -> Vec<Message> {
     let lease = lease_messages().into_iter().map(Message::Lease);
     let snapshot = snapshot_messages().into_iter().map(Message::Snapshot);
     let digest = digest_messages().into_iter().map(Message::Digest);
-    raft.chain(read).chain(forward).chain(lease).chain(snapshot).chain(digest).collect()
+    raft.chain(read)
+        .chain(forward)
+        .chain(lease)
+        .chain(snapshot)
+        .chain(digest)
+        .chain([Message::Receipt(mark(3, 290))])
+        .collect()
 }
 
 fn v2_request(change: v2::Change) -> v2::Request {
@@ -556,6 +578,8 @@ fn lineage_commands() -> Vec<Command> {
         Command::Lineage(LineageStep::Draw(new, vec![fork])),
         Command::Lineage(LineageStep::Recover(new, log)),
         Command::Alarm(AlarmChange { alarm, active: true }),
+        Command::Superseded(Superseded { holder: Holder::Member(MemberId(0xb)), history: Some(outline()) }),
+        Command::Superseded(Superseded { holder: Holder::Backup, history: None }),
     ]
 }
 
@@ -570,7 +594,7 @@ fn the_draw_of_a_restored_cluster_keeps_its_bytes() {
 
 #[test]
 fn every_message_between_members_keeps_its_bytes() {
-    assert_all_shown(&messages(), concern_number, 6);
+    assert_all_shown(&messages(), concern_number, 7);
     assert_all_shown(&raft_messages(), raft_number, 13);
     assert_all_shown(&read_messages(), read_number, 3);
     assert_all_shown(&forward_messages(), forward_number, 3);
@@ -585,7 +609,7 @@ fn every_message_between_members_keeps_its_bytes() {
 
 #[test]
 fn every_payload_of_an_entry_keeps_its_bytes() {
-    assert_all_shown(&payloads(), payload_number, 3);
+    assert_all_shown(&payloads(), payload_number, 4);
     insta::assert_snapshot!(page(&payloads()));
 }
 
@@ -598,6 +622,7 @@ enum LaterMessage {
     Lease(LeaseMessage),
     Snapshot(SnapshotMessage),
     Digest(DigestMessage),
+    Receipt(Mark),
     Added { lease: LeaseId },
 }
 
@@ -606,6 +631,7 @@ enum LaterPayload {
     Empty,
     Command { request: RequestId, command: Bytes },
     Configuration { request: Option<RequestId>, configuration: Configuration },
+    Begin(u64),
     Added { lease: LeaseId },
 }
 
@@ -625,6 +651,7 @@ fn new_variants_do_not_change_existing_bytes() {
             Message::Lease(message) => LaterMessage::Lease(message),
             Message::Snapshot(message) => LaterMessage::Snapshot(message),
             Message::Digest(message) => LaterMessage::Digest(message),
+            Message::Receipt(receipt) => LaterMessage::Receipt(receipt),
         };
         let bytes = encoded(VERSION, &message);
         assert_eq!(bytes, encoded(VERSION, &later));
@@ -633,6 +660,7 @@ fn new_variants_do_not_change_existing_bytes() {
     for payload in payloads() {
         let later = match payload.clone() {
             Payload::Empty => LaterPayload::Empty,
+            Payload::Begin(number) => LaterPayload::Begin(number),
             Payload::Command { request, command } => LaterPayload::Command { request, command },
             Payload::Configuration { request, configuration } => {
                 LaterPayload::Configuration { request, configuration }
@@ -684,7 +712,7 @@ fn a_new_field_needs_a_new_version_and_old_bytes_stay_readable() {
 
 #[test]
 fn every_command_in_the_log_keeps_its_bytes() {
-    assert_all_shown(&commands(), command_number, 20);
+    assert_all_shown(&commands(), command_number, 21);
     // Only the test build has this field.
     let page = page(&commands()).replace(", keep_value: false", "");
     insta::assert_snapshot!(page);

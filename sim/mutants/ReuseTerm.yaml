@@ -1,5 +1,5 @@
-harm: A majority on old disks leads a term again, and the member with the newest disk follows it.
+harm: Each leader begins with the same number, so a member with the newest disk follows a term that is led again.
 changes:
-  - file: core/src/consensus/election.rs
-    old: Term(next.0 + self.rng.next_u64() % skipped_max)
-    new: next
+  - file: core/src/consensus/witness.rs
+    old: 'number.bytes(&self.settings.seed);'
+    new: 'number.word(0);'

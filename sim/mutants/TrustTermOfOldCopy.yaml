@@ -1,5 +1,5 @@
 harm: An old copy that has elected itself continues beside its cluster.
 changes:
-  - file: core/src/member/log_half/dismissals.rs
-    old: has(acknowledged)
-    new: last >= acknowledged
+  - file: core/src/consensus/witness.rs
+    old: '!compare(shared.durability.planner(), receipt).covers()'
+    new: 'shared.log.last() < receipt.id()'

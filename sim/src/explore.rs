@@ -4,6 +4,7 @@
 mod host;
 mod mutants;
 mod network;
+mod old_disks;
 mod properties;
 mod scope;
 mod search;

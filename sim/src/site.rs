@@ -12,6 +12,7 @@ mod hardware;
 mod links;
 mod machine;
 mod process;
+mod rollbacks;
 mod shortages;
 mod start;
 mod stories;
@@ -23,6 +24,7 @@ use crate::engine::verdict::Violation;
 use bucket::Bucket;
 use links::Links;
 use machine::{Disk, Flags, Machine, Run};
+use quorate_core::member::LogInput;
 use quorate_core::types::{Now, Revision, WallMs};
 use std::time::Duration;
 use writers::Writers;
@@ -63,6 +65,8 @@ struct Site {
     /// The highest revision that a client of production has seen.
     highest: Revision,
     diary: Vec<String>,
+    /// This machine gets no entries, but all other messages.
+    lagging: Option<usize>,
     /// The clients of machines with [`Flags::hardware`].
     writers: Writers,
 }
@@ -168,6 +172,9 @@ impl Site {
         let machine = &mut self.machines[at];
         let Run::Member(process) = &mut machine.run else { return Ok(()) };
         let had_alarm = process.view.is_superseded();
+        if self.lagging == Some(at) {
+            process.inbox.retain(|input| !matches!(input, LogInput::Peer(got) if got.message.is_bulk()));
+        }
         let turn = process.turn(self.now, &mut machine.disk);
         let raises_alarm = !had_alarm && process.view.is_superseded();
         if let Some(hardware) = machine.flags.hardware {

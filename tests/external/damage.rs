@@ -97,7 +97,7 @@ async fn the_selected_kinds_of_damage_lose_no_write() -> Result<()> {
     Ok(())
 }
 
-/// A member cannot detect that all its files were rolled back together. So this shows that a case can fail.
+/// A quorum without a witness cannot detect that all files of a member were rolled back. So this shows that a case can fail.
 #[tokio::test]
 async fn the_check_finds_the_writes_that_a_rolled_back_directory_loses() {
     let case = Case { class: Class::NewestSegment, kind: Kind::RollBack, moment: Moment::AtRest };

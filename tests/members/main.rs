@@ -13,6 +13,7 @@ mod hostile;
 mod leader_changes;
 mod logs;
 mod member_certificates;
+mod old_disks;
 mod quotas;
 mod secured;
 mod start;

@@ -3,19 +3,20 @@
 //! A member's votes and acknowledgements are promises, and its data directory keeps them. A process that has
 //! lost that data, or that runs on a copy of the data while the member also runs, must not act under the
 //! member's id. Each member checks every peer process it connects to or accepts a connection from. The check
-//! uses the identity that the process claims, the replicated list of members, and earlier connections.
+//! uses the identity that the process claims, the replicated list of members, and earlier connections. An old
+//! copy of the data is admitted, and then stops at its receipt: see [`crate::history::Receipts`].
 
 pub(crate) mod addresses;
 mod dismissal;
-mod own_log;
 mod roster;
 
+use super::lineage::Fork;
+use crate::history::{Relation, compare};
 use crate::types::{ClusterId, Incarnation, LineageId, LogId, MemberId, Monotonic};
 pub use addresses::Addresses;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::time::Duration;
 pub use dismissal::Dismissal;
-pub use own_log::OwnLog;
 pub use roster::{Announced, ClusterMember, ClusterMembers, Roster};
 use serde::{Deserialize, Serialize};
 
@@ -52,8 +53,8 @@ pub struct PeerIdentity {
     /// The data directory holds no entry from a leader. A wiped member stays fresh, however often it is
     /// restarted.
     pub fresh: bool,
-    /// See [`OwnLog::proven`].
-    pub log_end: LogId,
+    /// Set if its lineage has begun with a restore.
+    pub restored: Option<Fork>,
     /// `None` until the process has learned it.
     pub lineage: Option<LineageId>,
     /// See [`Roster::is_imported`].
@@ -204,7 +205,6 @@ struct Facts {
     has_own_id: bool,
     has_started: bool,
     is_fresh: bool,
-    lacks_confirmed: bool,
     earlier: Earlier,
 }
 
@@ -220,7 +220,6 @@ enum Verdict {
     OwnId,
     Wiped,
     Cloned,
-    OldCopy,
     OldIncarnation,
 }
 
@@ -238,12 +237,11 @@ impl Facts {
             // This member may have accepted the same process while it knew nothing. A new member gets this verdict only
             // for a late hello, and ignores it.
             Self { is_fresh: true, has_started: true, .. } => Verdict::Wiped,
-            Self { earlier: Earlier::Same, lacks_confirmed: false, .. } => Verdict::Accepted,
-            Self { earlier: Earlier::Answers, lacks_confirmed: false, .. } => Verdict::Cloned,
+            Self { earlier: Earlier::Same, .. } => Verdict::Accepted,
+            Self { earlier: Earlier::Answers, .. } => Verdict::Cloned,
             // The earlier process had a log, at least the bootstrap entries. This process has no entry from a
             // leader and no later incarnation, so the data was wiped.
             Self { is_fresh: true, earlier: Earlier::After, .. } => Verdict::Wiped,
-            Self { lacks_confirmed: true, .. } => Verdict::OldCopy,
             Self { earlier: Earlier::After, .. } => Verdict::OldIncarnation,
             Self { earlier: Earlier::None | Earlier::Before, .. } => Verdict::Accepted,
         }
@@ -324,7 +322,6 @@ impl Admission {
             has_own_id: member == self.member,
             has_started: roster.has_started(member),
             is_fresh: peer.fresh,
-            lacks_confirmed: roster.lacks_confirmed(member, peer.log_end),
             earlier: match seen {
                 None => Earlier::None,
                 Some(seen) if seen.process == peer.process => Earlier::Same,
@@ -356,7 +353,6 @@ impl Admission {
                 AdmissionError::Displaced(member)
             }
             Verdict::Cloned => dismiss(Dismissal::Cloned),
-            Verdict::OldCopy => dismiss(Dismissal::OldCopy(roster.announced.confirmed[&member])),
             Verdict::OldIncarnation => dismiss(Dismissal::OldIncarnation),
         })
     }
@@ -366,7 +362,8 @@ impl Admission {
         if has_our_id && !roster.has_other_lineage(peer) {
             return Cluster::Ours;
         }
-        let is_ancestor = peer.lineage.is_some_and(|theirs| roster.lineage.fork_from(theirs).is_some());
+        let is_ancestor =
+            peer.lineage.is_some_and(|theirs| compare(&roster.lineage, &theirs) == Relation::Forked);
         // A sole founder needs no consent, and may have the flags of a cluster that has since changed its id.
         let has_our_token = self.token.is_some() && self.token == peer.token && roster.members.len() == 1;
         // Of two clusters with the same founders, the one that has grown is probably the real one.

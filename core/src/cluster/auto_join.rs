@@ -17,6 +17,7 @@ mod tests;
 use crate::cluster::admission::{ClusterMembers, Roster};
 use crate::cluster::start::{Presence, StartError};
 use crate::command::Member;
+use crate::history::{Relation, compare};
 use crate::types::entry::MembershipChange;
 use crate::types::{ClusterId, LineageId, MemberId, Term};
 use crate::wal::{BOOTSTRAP_TERM, WalDamage};
@@ -75,8 +76,9 @@ impl Application {
         let is_itself =
             |known: &Member| known.id == self.member || known.name == self.name && self.is_at(known);
         let is_lone_member = self.listed.is_empty() && roster.members.iter().any(is_itself);
-        let is_related =
-            |theirs| roster.lineage.id == Some(theirs) || roster.lineage.fork_from(theirs).is_some();
+        let is_related = |theirs: LineageId| {
+            roster.lineage.id.is_some() && compare(&roster.lineage, &theirs) != Relation::Unrelated
+        };
         if self.token != token {
             Err(JoinReply::Foreign("has a different --initial-cluster-token".into()))
         } else if self.planned != cluster && !is_lone_member && !roster.members.iter().any(is_listed) {

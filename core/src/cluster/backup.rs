@@ -6,8 +6,10 @@
 //! [`Branch::written`]. A running backup also writes while its cluster is idle.
 
 use super::lineage::{Fork, Lineage};
+use crate::history::{History as _, Outline, Point, compare};
 use crate::types::{ClusterId, LineageId, Revision};
 use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
 
 /// The id that the flags of a member describe: a hash of the token and the peer URLs. A restored cluster with the
 /// same owner replaces its parent. One with a different owner may be a drill.
@@ -30,6 +32,55 @@ pub struct Branch {
     pub is_disputed: bool,
 }
 
+/// The place of one run of a backup in the history of a Quorate cluster. Each write to a branch has one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Trail {
+    /// [`Outline::changed`], after its beginning. Later entries do not count, because a cluster that lacks only an
+    /// election has lost nothing.
+    content: [Point; 2],
+    /// The last beginning that the run has seen.
+    begin: Point,
+    /// The stamps at which the run has seen this beginning first, and last.
+    seen: [u64; 2],
+}
+
+impl Trail {
+    /// The trail after a linearizable read has found this history, between two stamps.
+    #[must_use]
+    pub fn extend(earlier: Option<Self>, history: &Outline, [asked, answered]: [u64; 2]) -> Self {
+        let begin_of = |point: Point| history.begin_before(point.mark.index).unwrap_or_default();
+        let begin = begin_of(history.end);
+        let first =
+            earlier.filter(|earlier| earlier.begin == begin).map_or(answered, |earlier| earlier.seen[0]);
+        Self { content: [begin_of(history.changed), history.changed], begin, seen: [first, asked] }
+    }
+
+    /// Whether the cluster has the content that was saved with this trail, through revision `last`. `None` if that cannot
+    /// be proved: the changes since the last read may be of any leader.
+    #[must_use]
+    pub fn is_part_of(&self, cluster: &Outline, last: Revision) -> Option<bool> {
+        let [begin, end] = self.content;
+        if !compare(cluster, &Outline::between(begin, end)).covers() {
+            return Some(false);
+        }
+        let saved = Outline::between(begin, Point { revision: last, ..end });
+        cluster.shared_revision(&saved).filter(|shared| *shared >= last).map(|_| true)
+    }
+
+    /// Whether a run of this cluster, with the trail `own`, has outlived the start of the history of this trail. Then a copy
+    /// of the cluster's disks has written this one, and the cluster has not gone back.
+    #[must_use]
+    pub fn is_of_copy(&self, own: &Self, cluster: &Outline) -> bool {
+        !cluster.has_begin(self.begin.mark) && cluster.has_begin(own.begin.mark) && self.seen[0] < own.seen[1]
+    }
+}
+
+/// Joins the results of two comparisons for [`Writer::has_last_change`]. Each difference is a proof.
+#[must_use]
+pub fn weigh(one: Option<bool>, other: Option<bool>) -> Option<bool> {
+    one.into_iter().chain(other).min()
+}
+
 /// A cluster that wants to write.
 #[derive(Clone, Copy, Debug)]
 pub struct Writer<'a> {
@@ -39,7 +90,7 @@ pub struct Writer<'a> {
     pub owner: Option<Owner>,
     /// From a linearizable read that began after the branches were listed.
     pub revision: Revision,
-    /// Whether the cluster has the last change of its branch, or of its parent's if it was recovered and has no
+    /// Whether the cluster has the saved content of its branch, or of its parent's if it was recovered and has no
     /// branch yet. `None` if they cannot be compared.
     pub has_last_change: Option<bool>,
 }
@@ -68,7 +119,7 @@ impl Refusal {
 }
 
 fn descends(lineage: &Lineage, ancestor: &Lineage) -> bool {
-    ancestor.id.is_some_and(|id| lineage.fork_from(id).is_some())
+    ancestor.id.is_some_and(|id| lineage.descends_from(id))
 }
 
 impl Branch {
@@ -87,6 +138,11 @@ impl Branch {
         !self.owners.is_empty()
             && !earlier.owners.iter().any(|owner| self.owners.contains(owner))
             && self.fork_from(earlier).is_none_or(|fork| fork.log.is_none())
+    }
+
+    /// Whether this branch is of a survivor that has continued alone, although `parent` still had a quorum.
+    fn has_left_living(&self, parent: &Self) -> bool {
+        parent.written > self.began && self.lineage.recoveries().any(|fork| fork.parent == parent.lineage.id)
     }
 
     /// Whether `earlier` has stopped before this branch began, or was replaced without a loss.
@@ -108,21 +164,23 @@ pub fn admit(branches: &[Branch], writer: &Writer<'_>) -> Result<(), Refusal> {
     // A restore of an ancestor's moment replaces a cluster, too, although it does not descend from it.
     let is_heir = |branch: &&Branch| {
         branch.belongs_to(writer.owner)
+            && !own.is_some_and(|own| branch.has_left_living(own))
             && (descends(&branch.lineage, writer.lineage) || own.is_some_and(|own| branch.ends(own)))
     };
     if let Some(heir) = branches.iter().find(is_heir).and_then(|heir| heir.lineage.id) {
         return Err(Refusal::Succeeded(heir));
     }
-    let is_ahead = |branch: &&Branch| {
-        writer
-            .lineage
-            .recoveries()
-            .filter(|fork| fork.parent == branch.lineage.id)
-            .any(|fork| fork.revision < branch.last || writer.has_last_change == Some(false))
-    };
+    let is_ahead =
+        |branch: &&Branch| {
+            writer.lineage.recoveries().filter(|fork| fork.parent == branch.lineage.id).any(|fork| {
+                fork.revision < branch.last || own.is_none() && writer.has_last_change == Some(false)
+            })
+        };
     // Only a later ancestor shows that an operator has given up the commits of an earlier one. A drill does not.
     let ancestors = living(branches.iter().filter(|branch| descends(writer.lineage, &branch.lineage)));
-    if let Some(parent) = ancestors.into_iter().find(is_ahead).filter(|_| own.is_none()) {
+    // Of a survivor and a parent that both accept writes, the one without the old quorum must stop.
+    let counts = |parent: &&Branch| own.is_none_or(|own| own.has_left_living(parent));
+    if let Some(parent) = ancestors.into_iter().filter(counts).find(is_ahead) {
         return Err(Refusal::StaleSurvivor(parent.last));
     }
     match own {

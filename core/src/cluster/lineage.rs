@@ -12,6 +12,7 @@
 use super::admission::PeerIdentity;
 use super::revisions::skip_to;
 use crate::command::{Command, decode_command};
+use crate::history::History;
 use crate::types::entry::Payload;
 use crate::types::{ClusterId, LineageId, LogId, Revision, WallMs};
 use crate::wal::Recovered;
@@ -113,6 +114,12 @@ impl Lineage {
         self.forks.iter().find(|fork| fork.parent == Some(ancestor))
     }
 
+    /// The restore with which this lineage has begun.
+    #[must_use]
+    pub fn restore(&self) -> Option<Fork> {
+        self.forks.first().copied().filter(|fork| fork.log.is_none())
+    }
+
     /// The recoveries since the last restore, the newest first. Unlike a restore, they keep all that the survivor had.
     pub fn recoveries(&self) -> impl Iterator<Item = &Fork> {
         self.forks.iter().take_while(|fork| fork.log.is_some())
@@ -143,6 +150,16 @@ impl Lineage {
     }
 }
 
+impl History for Lineage {
+    fn lineage(&self) -> Option<LineageId> {
+        self.id
+    }
+
+    fn descends_from(&self, lineage: LineageId) -> bool {
+        self.fork_from(lineage).is_some()
+    }
+}
+
 /// The lineage of a starting member. `stored` is that of its state, which may be behind the log.
 #[must_use]
 pub fn of_data(log: &Recovered, stored: Option<LineageId>) -> Option<LineageId> {
@@ -155,7 +172,7 @@ pub fn of_data(log: &Recovered, stored: Option<LineageId>) -> Option<LineageId> 
                 }
                 _ => None,
             },
-            Payload::Empty | Payload::Configuration { .. } => None,
+            Payload::Empty | Payload::Begin(_) | Payload::Configuration { .. } => None,
         })
     })
 }

@@ -60,7 +60,7 @@ pub fn bump_of_recovery<R: StateReader>(
             Ok(Command::BumpRevision(bump)) => Some(bump.revisions),
             _ => None,
         },
-        Payload::Empty | Payload::Configuration { .. } => None,
+        Payload::Empty | Payload::Begin(_) | Payload::Configuration { .. } => None,
     });
     let reached = bumps.fold(state.view().revision().0, i64::saturating_add);
     skip_to(Revision(reached.saturating_add(stored_bump(requested))), now).0 - reached

@@ -14,6 +14,7 @@ mod plan;
 mod readiness;
 
 use crate::consensus::{Configuration, Payload};
+use crate::history::{Mark, Relation, compare};
 use crate::storage::ReadFailed;
 use crate::types::{LogId, LogIndex};
 use crate::wal::{BOOTSTRAP_TERM, Recovered};
@@ -71,7 +72,7 @@ impl StateFound {
     /// `applied` is the store's last applied entry, `None` for an empty store, or the reason why the store
     /// cannot be read.
     #[must_use]
-    pub fn of(applied: Result<Option<LogId>, &ReadFailed>, log: Option<&Recovered>) -> Self {
+    pub fn of(applied: Result<Option<Mark>, &ReadFailed>, log: Option<&Recovered>) -> Self {
         let applied = match applied {
             Ok(Some(applied)) => applied,
             Ok(None) => return Self::Empty,
@@ -86,7 +87,7 @@ impl StateFound {
             Self::Ahead
         } else if applied.index < log.base.index {
             Self::Behind
-        } else if log.planner.term(applied.index).is_some_and(|term| term != applied.term) {
+        } else if compare(&log.planner, &applied) == Relation::Forked {
             Self::Foreign
         } else {
             Self::Fitting
@@ -253,7 +254,7 @@ pub fn newest_urls<'a>(log: &'a Recovered, stored: Option<&'a Configuration>) ->
 fn configurations(log: &Recovered) -> impl DoubleEndedIterator<Item = (LogId, &Configuration)> {
     log.entries.iter().filter_map(|entry| match &entry.payload {
         Payload::Configuration { configuration, .. } => Some((entry.id, configuration)),
-        Payload::Empty | Payload::Command { .. } => None,
+        Payload::Empty | Payload::Begin(_) | Payload::Command { .. } => None,
     })
 }
 

@@ -8,6 +8,7 @@ mod alone;
 
 use crate::cluster::start::{LogFound, Start, StateFound, decide};
 use crate::consensus::reached;
+use crate::history::{Outline, Relation, compare};
 use crate::types::entry::Configuration;
 use crate::types::{ClusterId, LineageId, LogId, LogIndex, MemberId};
 use alloc::{
@@ -32,6 +33,8 @@ pub struct Survivor {
     pub log_end: LogId,
     /// Entries up to here are known to be committed.
     pub committed: LogIndex,
+    /// That of its state. Empty if the state is lost.
+    pub history: Outline,
     /// The newest list of members in its log.
     pub members: Configuration,
     /// The member does not start with this data, or only after it has received the state of others.
@@ -41,6 +44,19 @@ pub struct Survivor {
 }
 
 impl Survivor {
+    fn check_unforked(&self, other: &Self) -> Result<(), ChoiceError> {
+        if compare(&self.history, &other.history) != Relation::Forked {
+            return Ok(());
+        }
+        let (own, theirs) = (self.history.end.revision, other.history.end.revision);
+        let shared = self
+            .history
+            .shared_revision(&other.history)
+            .map(|last| format!(", and share those up to {last}"));
+        let revisions = format!("they have revisions {own} and {theirs}{}", shared.unwrap_or_default());
+        Err(ChoiceError::Forked(self.member, other.member, revisions))
+    }
+
     /// Whether this member certainly has the entry that the other's state must have applied. Two logs that end
     /// in the same term agree as far as the shorter one goes.
     fn can_repair(&self, other: &Self) -> bool {
@@ -131,6 +147,12 @@ pub enum ChoiceError {
     /// The data belongs to different clusters with equal flags.
     #[error("the data has different lineages ({}), so one cluster has started anew; give members of one lineage", list(.0))]
     Lineages(BTreeSet<LineageId>),
+    /// Two survivors have committed different entries, so the ends of their logs say nothing.
+    #[error(
+        "members {0} and {1} have different writes, because one of them ran on an old disk ({2}). Choose with \
+         --member, and keep the data of the other one"
+    )]
+    Forked(MemberId, MemberId, String),
     /// The operator's choice is not among the survivors.
     #[error("member {0} is not among the given data directories")]
     Unknown(MemberId),
@@ -161,15 +183,25 @@ pub fn choose(
     if let Some(copy) = survivors.iter().find(|survivor| !seen.insert(survivor.member)) {
         return Err(ChoiceError::Copies(copy.member));
     }
+    if wanted.is_none() {
+        survivors
+            .iter()
+            .try_for_each(|one| survivors.iter().try_for_each(|other| one.check_unforked(other)))?;
+    }
+    let position = |member| survivors.iter().position(|survivor| survivor.member == member);
+    // The operator has given up the other side of a fork, so it neither has better writes, nor counts for a majority.
+    let side = wanted.and_then(position).map(|at| &survivors[at]);
+    let on_side =
+        survivors.iter().filter(|survivor| side.is_none_or(|side| side.check_unforked(survivor).is_ok()));
+    let survivors = &Vec::from_iter(on_side.cloned());
     let rank = |survivor: &Survivor| {
         let votes = survivor.members.is_voter(survivor.member);
         (!survivor.is_damaged, survivor.log_end, votes, Reverse(survivor.member))
     };
     let best = survivors.iter().max_by_key(|survivor| rank(survivor)).ok_or(ChoiceError::Nobody)?;
     let chosen = wanted.unwrap_or(best.member);
-    let position = survivors.iter().position(|survivor| survivor.member == chosen);
-    let position = position.ok_or(ChoiceError::Unknown(chosen))?;
-    let chosen = &survivors[position];
+    let position = position(chosen).ok_or(ChoiceError::Unknown(chosen))?;
+    let chosen = side.unwrap_or(best);
 
     let newest = survivors.iter().max_by_key(|survivor| survivor.log_end).unwrap_or(chosen);
     let intact = survivors.iter().filter(|survivor| !survivor.is_damaged).map(|survivor| survivor.member);
@@ -232,6 +264,7 @@ mod tests {
             member: MemberId(member),
             log_end: LogId { term: Term(term), index: LogIndex(index) },
             committed: LogIndex(index.saturating_sub(1)),
+            history: Outline::default(),
             members: members(&[1, 2, 3, 4, 5], &[9]),
             is_damaged: false,
             needs_state: None,

@@ -278,6 +278,7 @@ mod tests {
         Lineage(crate::cluster::lineage::LineageStep),
         FinalizeUpgrade(crate::cluster::feature_level::FeatureLevel),
         Quota(QuotaChange),
+        Superseded(crate::command::Superseded),
         SetNode { path: String },
     }
 

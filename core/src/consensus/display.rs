@@ -124,6 +124,7 @@ impl Display for Envelope {
             Message::Snapshot(SnapshotMessage::Damaged { snapshot }) => {
                 write!(f, "Damaged@{term} snapshot={}", snapshot.number)
             }
+            Message::Receipt(receipt) => write!(f, "Receipt@{term} {receipt}"),
             Message::Digest(message) => write!(f, "Digest@{term} {message}"),
         }
     }
@@ -164,7 +165,7 @@ impl RaftMessage {
                 write!(f, "AppendRejected@{term} after={previous} hint={hint}")
             }
             Self::Heartbeat { commit, round, .. } => {
-                write!(f, "Heartbeat@{term} commit={commit} round={round}")
+                write!(f, "Heartbeat@{term} commit={} round={round}", commit.index)
             }
             Self::HeartbeatReply { round } => write!(f, "HeartbeatReply@{term} round={round}"),
             Self::TimeoutNow => write!(f, "TimeoutNow@{term}"),
@@ -231,6 +232,7 @@ impl Display for ConsensusEffect {
             Self::OutdatedLeader { peer } => {
                 write!(f, "n{peer} shows that the leader lacks committed entries")
             }
+            Self::WentBack { peer } => write!(f, "n{peer} shows that this member has left the history"),
             Self::LostEntries(entry) => write!(f, "acknowledged entry {} is missing", entry.index),
             Self::InvalidMessage { peer, reason } => write!(f, "invalid message from n{peer}: {reason}"),
         }

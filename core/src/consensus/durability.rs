@@ -4,7 +4,8 @@
 //! before a member responds). Hosts send every message at once.
 
 use super::Envelope;
-use crate::types::{LineageId, LogId, LogIndex, Monotonic, SegmentId, StateNumber, WriteNumber};
+use crate::history::Mark;
+use crate::types::{LineageId, LogIndex, Monotonic, SegmentId, StateNumber, WriteNumber};
 use crate::wal::{Planner, Record};
 use alloc::{collections::VecDeque, vec::Vec};
 use core::time::Duration;
@@ -136,7 +137,7 @@ impl Durability {
     /// Voids the log, which continues after `last`. Earlier writes now make the log durable at most through
     /// `kept`, which is at or before `last`. Returns the number of the write that will contain the record
     /// that voids the log.
-    pub(super) fn install(&mut self, last: LogId, state: StateNumber, kept: LogIndex) -> WriteNumber {
+    pub(super) fn install(&mut self, last: Mark, state: StateNumber, kept: LogIndex) -> WriteNumber {
         self.planner.install(last, state);
         self.unsealed = true;
         self.durable = self.durable.min(kept);
@@ -220,6 +221,11 @@ impl Durability {
         if !self.failed && now.since(self.sealed_at) >= quiet {
             self.planner.idle();
         }
+    }
+
+    /// Whether the disk could take a write, has none, and has begun none for `quiet`.
+    pub(super) fn is_quiet(&self, now: Monotonic, quiet: Duration) -> bool {
+        !self.failed && self.outstanding.is_empty() && now.since(self.sealed_at) >= quiet
     }
 
     /// Whether there are records for another write, and the disk can take one.

@@ -23,7 +23,6 @@ use super::{
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, Term};
 use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 use core::{cmp::Reverse, time::Duration};
-use rand_core::RngCore;
 
 /// After the leader's connection closed, a follower starts a pre-vote within the election timeout divided by
 /// this. If two followers begin within a round trip, one of them withdraws.
@@ -98,20 +97,6 @@ impl Shared {
         }
     }
 
-    /// The term for a new campaign.
-    ///
-    /// Raft takes two entries with the same term and index to be equal (§5.3). A majority on old disks would lead the
-    /// next term a second time, and a member with the newest disk would mistake the new entries for its own. With
-    /// another term, that member sees a conflict with its committed entries, and keeps them.
-    fn draw_next_term(&mut self) -> Term {
-        let next = self.term.next();
-        let skipped_max = self.settings.limits.skipped_terms_max;
-        if !self.may_reuse_term || skipped_max == 0 || self.configuration().members().len() < 2 {
-            return next;
-        }
-        Term(next.0 + self.rng.next_u64() % skipped_max)
-    }
-
     fn other_voters(&self) -> Vec<MemberId> {
         let member = self.member();
         let configuration = self.configuration();
@@ -126,7 +111,7 @@ impl Shared {
     fn is_up_to_date(&self, end: LogId) -> bool {
         // Terms are compared first. A deposed leader may have the longest log and still lack entries that a
         // later leader has committed.
-        end >= self.log.last()
+        end >= self.log.last() && self.has_known_commits(end)
     }
 
     /// Grants the vote to the first candidate of the term whose log is at least as new as this member's.
@@ -268,7 +253,8 @@ impl Consensus {
             shared.election_at = shared.now + shared.settings.election_timeout;
             return shared.forget_leader(out);
         }
-        shared.campaign_term = shared.draw_next_term();
+        shared.campaign_term = shared.term.next();
+        shared.send_receipts(out);
         if !shared.settings.pre_vote {
             return self.become_candidate(false, out);
         }
@@ -298,7 +284,6 @@ impl Consensus {
     /// Starts the term of the campaign, with this member's own vote.
     fn become_candidate(&mut self, transfer: bool, out: &mut Vec<ConsensusEffect>) {
         self.begin_term(self.shared.campaign_term, Some(self.shared.member()), out);
-        self.shared.may_reuse_term = false;
         self.state = State::Candidate;
         let shared = &mut self.shared;
         shared.campaign.votes = Some(BTreeMap::new());
@@ -321,8 +306,10 @@ impl Consensus {
         let State::PreCandidate(votes) = &self.state else { return };
         match quorum::vote_result(self.shared.configuration(), votes) {
             VoteResult::Open => {}
-            VoteResult::Won => self.become_candidate(false, out),
-            VoteResult::Lost => self.become_follower(None, out),
+            VoteResult::Won if self.shared.has_known_commits(self.last()) => {
+                self.become_candidate(false, out)
+            }
+            VoteResult::Won | VoteResult::Lost => self.become_follower(None, out),
         }
     }
 
@@ -348,9 +335,9 @@ impl Consensus {
         let Some(votes) = &mut self.shared.campaign.votes else { return };
         votes.insert(from, granted);
         match quorum::vote_result(self.shared.membership.current(), votes) {
-            VoteResult::Won => self.become_leader(),
+            VoteResult::Won if self.shared.has_known_commits(self.last()) => self.become_leader(),
             VoteResult::Lost if matches!(self.state, State::Candidate) => self.become_follower(None, out),
-            VoteResult::Open | VoteResult::Lost => {}
+            VoteResult::Won | VoteResult::Open | VoteResult::Lost => {}
         }
     }
 
@@ -390,7 +377,6 @@ impl Consensus {
         }
         self.shared.leader_heard = self.shared.now;
         self.shared.campaign = Campaign::default();
-        self.shared.may_reuse_term = false;
         self.shared.rearm();
         true
     }

@@ -4,13 +4,14 @@ use super::{
     ConsensusEffect, RaftMessage,
     shared::{Acknowledgement, Shared},
 };
+use crate::history::{Mark, Relation, compare};
 use crate::types::entry::Entry;
 use crate::types::{LogId, LogIndex, MemberId, Term};
 use alloc::vec::Vec;
 
 /// An append from the leader of this term.
 pub(super) struct Append {
-    pub(super) previous: LogId,
+    pub(super) previous: Mark,
     pub(super) entries: Vec<Entry>,
     pub(super) commit: LogIndex,
     pub(super) round: u64,
@@ -20,7 +21,7 @@ impl Append {
     /// Whether the entries follow `previous` and each other, in terms that never go back or exceed the
     /// sender's.
     pub(super) fn is_well_formed(&self, term: Term) -> bool {
-        let mut last = self.previous;
+        let mut last = self.previous.id();
         self.entries.iter().all(|entry| {
             let follows = entry.id.index == last.index.next() && entry.id.term >= last.term;
             last = entry.id;
@@ -29,35 +30,41 @@ impl Append {
     }
 }
 
+/// The marks of the entries that follow `previous`.
+fn marks(previous: Mark, entries: &[Entry]) -> impl Iterator<Item = Mark> {
+    entries.iter().scan(previous, |mark, entry| {
+        *mark = mark.then(entry);
+        Some(*mark)
+    })
+}
+
 impl Shared {
     /// Handles a well-formed append from the current leader.
     pub(super) fn on_append(&mut self, from: MemberId, append: Append, out: &mut Vec<ConsensusEffect>) {
         let Append { mut previous, mut entries, commit, round } = append;
         // Every later leader has the committed entries (Raft §5.4), unless a majority has returned to old disks.
         // An acknowledgement would hide that loss.
-        let ids = [previous].into_iter().chain(entries.iter().map(|entry| entry.id));
-        let mut committed = ids.take_while(|id| id.index <= self.commit);
-        if committed.any(|id| self.term_of(id.index).is_some_and(|term| term != id.term)) {
+        let settled = usize::try_from(self.commit.0.saturating_sub(previous.index.0))
+            .unwrap_or(usize::MAX)
+            .min(entries.len());
+        previous = marks(previous, &entries[..settled]).last().unwrap_or(previous);
+        if previous.index <= self.commit && compare(self.durability.planner(), &previous) == Relation::Forked
+        {
             return out.push(ConsensusEffect::OutdatedLeader { peer: from });
         }
-        // Skips the entries that this member has committed, because it may no longer know their terms.
+        // Skips the entries that this member has committed, because it may have released them.
+        entries.drain(..settled);
         if previous.index < self.commit {
-            let settled =
-                usize::try_from(self.commit.0 - previous.index.0).unwrap_or(usize::MAX).min(entries.len());
-            previous = entries.drain(..settled).last().map_or(previous, |entry| entry.id);
-            if previous.index < self.commit {
-                return self.acknowledge(from, self.commit, round);
-            }
+            return self.acknowledge(from, self.commit, round);
         }
-        // An equal index and term prove that both logs are equal up to there (Log Matching, Raft §5.3). With
-        // only the index, new entries could follow a deposed leader's entry, and members would apply
-        // different commands.
+        // An equal mark proves that both logs are equal up to there (Log Matching, Raft §5.3). With only the
+        // index, new entries could follow a deposed leader's entry, and members would apply different commands.
         if !self.has_entry(previous) {
-            return self.reject_append(from, previous, round, out);
+            return self.reject_append(from, previous.id(), round, out);
         }
         let matched = LogIndex(previous.index.0 + entries.len() as u64);
         let is_empty = entries.is_empty();
-        if !self.merge_entries(from, previous, entries, out) {
+        if !self.merge_entries(previous, entries) {
             return;
         }
         // An empty append that raises the commit index is only an announcement and needs no answer. Any other
@@ -71,36 +78,19 @@ impl Shared {
         }
     }
 
-    fn has_entry(&self, id: LogId) -> bool {
-        self.term_of(id.index) == Some(id.term)
-    }
-
     /// Tells the leader that this log lacks `previous`, and where the two logs may agree.
     fn reject_append(&mut self, from: MemberId, previous: LogId, round: u64, out: &mut Vec<ConsensusEffect>) {
-        if previous.index <= self.commit {
-            return self.report_invalid(from, "replaced a committed entry", out);
-        }
         let hint = self.hint(previous);
         self.send_after_hard_state(from, RaftMessage::AppendRejected { previous, hint, round }, out);
     }
 
     /// Appends the entries that this log lacks, in place of any that conflict with them. Returns `false` if
     /// the append is dropped.
-    fn merge_entries(
-        &mut self,
-        from: MemberId,
-        previous: LogId,
-        entries: Vec<Entry>,
-        out: &mut Vec<ConsensusEffect>,
-    ) -> bool {
-        let known = self.known_entries(&entries);
+    fn merge_entries(&mut self, previous: Mark, entries: Vec<Entry>) -> bool {
+        let known = self.known_entries(previous, &entries);
         let first_new = LogIndex(previous.index.0 + known as u64).next();
         let conflicts = first_new <= self.log.last().index && known < entries.len();
         if conflicts {
-            if first_new <= self.commit {
-                self.report_invalid(from, "replaced a committed entry", out);
-                return false;
-            }
             self.truncate(first_new);
         } else if known < entries.len() && self.drops_entries() {
             return false;
@@ -118,15 +108,21 @@ impl Shared {
 
     /// How many of these entries the log already has. Matching entries are never truncated. Otherwise an old
     /// append that arrives late would remove the entries of a newer one.
-    fn known_entries(&self, entries: &[Entry]) -> usize {
-        let agrees = |entry: &&Entry| self.log.term(entry.id.index) == Some(entry.id.term);
-        entries.iter().take_while(agrees).count()
+    fn known_entries(&self, previous: Mark, entries: &[Entry]) -> usize {
+        let held = entries.partition_point(|entry| entry.id.index <= self.log.last().index);
+        marks(previous, &entries[..held]).take_while(|mark| self.has_entry(*mark)).count()
     }
 
     /// The last entry at or before `previous` whose term is not higher: the logs may agree up to there. The
     /// result is never below the commit index, because the logs certainly agree up to there.
     fn hint(&self, previous: LogId) -> LogId {
-        let index = self.log.find_conflict_by_term(previous).max(self.commit);
+        // If only the chain differs, the term was led twice, and terms say nothing.
+        let is_led_twice = self.term_of(previous.index) == Some(previous.term);
+        let index = if is_led_twice {
+            self.commit
+        } else {
+            self.log.find_conflict_by_term(previous).max(self.commit)
+        };
         LogId { term: self.term_of(index).unwrap_or_default(), index }
     }
 
@@ -157,10 +153,6 @@ impl Shared {
         replicated: LogIndex,
         out: &mut Vec<ConsensusEffect>,
     ) {
-        if commit > self.log.last().index {
-            // A leader announces only entries that this member has acknowledged.
-            return out.push(ConsensusEffect::LostEntries(LogId { term: self.term, index: commit }));
-        }
         self.commit_through(commit);
         // The leader does not wait for a long-absent member, so `replicated` may exceed the end of this log.
         self.replicated = self.replicated.max(replicated.min(self.log.last().index));

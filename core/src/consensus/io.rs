@@ -2,6 +2,7 @@
 
 use super::{DigestMessage, DiskShortage, Envelope, LeaseMessage, Role, SnapshotMessage, Trouble};
 use crate::command::RequestError;
+use crate::history::{Fork, Mark};
 use crate::kv::lease::LeaseClockCounts;
 use crate::storage::WalOp;
 use crate::types::entry::{ChangeError, Configuration, Entry, MemberHistory, MembershipChange};
@@ -147,11 +148,17 @@ pub enum ConsensusEffect {
         /// The segment is removed once the state is synced through this entry.
         through: LogIndex,
     },
-    /// The log lacks this acknowledged entry, so it is an old copy. The term is that of the leader.
+    /// The log lacks this acknowledged entry, so it is an old copy.
     LostEntries(LogId),
-    /// The leader runs on an old copy of its data.
+    /// The log lacks an acknowledged entry, and has other committed entries in its place. They may be the only copy of
+    /// writes, so the data must stay.
+    WentBack {
+        /// Has the receipt.
+        peer: MemberId,
+    },
+    /// The leader lacks entries that this member has committed, so a majority has returned to old disks.
     OutdatedLeader {
-        /// That leader, or a voter that this leader has forgotten.
+        /// That leader.
         peer: MemberId,
     },
     /// A peer sent a message that no correct peer sends: count it, log it, close the connection. This is
@@ -266,6 +273,8 @@ pub enum ToStateHalf {
     Short(bool),
     /// Delete the rows of an interrupted snapshot, because the next one needs their space.
     DropUnfinished,
+    /// Report the history of the state, because the leader lacks a part of it.
+    ShowHistory,
     /// Another member's digest of its state.
     Digest {
         /// The sender.
@@ -292,7 +301,7 @@ pub struct PendingReply {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Installable {
     /// The last entry applied to the state.
-    pub last: LogId,
+    pub last: Mark,
     /// The configuration at `last`.
     pub configuration: Configuration,
     /// The cluster's time according to the entries through `last`.
@@ -331,6 +340,8 @@ pub struct RaftStatus {
     pub trouble: Option<Trouble>,
     /// `None` while this member has enough disk space and memory.
     pub shortage: Option<DiskShortage>,
+    /// `Some` while this member hears from a peer that has committed other entries.
+    pub fork: Option<Fork>,
     /// Counted only while this member led.
     pub led: LeaderCounts,
     /// Counted by this leader's lease clock.

@@ -1,7 +1,7 @@
 //! The leader's own data and duties: heartbeats, check-quorum and leadership transfer.
 
 use super::{
-    ConsensusEffect, Fitness, Payload, RaftMessage, Reconfiguration, Trouble,
+    ConsensusEffect, Fitness, RaftMessage, Reconfiguration, Trouble,
     proposal::{DedupWindow, Deferred},
     quorum,
     read_index::Rounds,
@@ -63,7 +63,7 @@ pub(super) struct Standing {
 }
 
 impl Leader {
-    /// Starts to lead the current term by appending an empty entry.
+    /// Starts to lead the current term by appending its first entry.
     pub(super) fn new(shared: &mut Shared) -> Self {
         let member = shared.member();
         let now = shared.now;
@@ -88,7 +88,7 @@ impl Leader {
         shared.begin_cluster_time();
         // Entries of earlier terms are committed only together with one of this term (Raft §5.4.2). Without
         // this entry, they and all reads would wait for the next write of a client (Raft §8).
-        shared.append_own(Payload::Empty);
+        shared.append_begin();
         leader
     }
 
@@ -105,7 +105,8 @@ impl Leader {
             shared.led.late_heartbeats += self.peers.len() as u64;
         }
         self.heartbeat_at = shared.now + interval;
-        self.send_heartbeats(shared, out);
+        self.send_heartbeats(&self.issue_receipts(shared), shared, out);
+        self.begin_after_silence(shared);
         self.yield_if_due(shared, out);
         shared.release_log();
         shared.durability.idle(shared.now, interval);
@@ -136,6 +137,7 @@ impl Leader {
         let progress = self.peers.get_mut(&from)?;
         progress.heard = now;
         progress.is_closed = false;
+        progress.has_answered = true;
         // A reply confirms only the round that it names. A delayed reply to an earlier round may have left
         // before its sender voted for another leader.
         progress.round = progress.round.max(round.min(newest));

@@ -2,6 +2,7 @@
 //! WAL, deliver the committed ones to the state half, and release the applied ones.
 
 use super::{ConsensusEffect, Payload, ToStateHalf, WalWork, shared::Shared};
+use crate::history::{History as _, Mark};
 use crate::types::entry::Entry;
 use crate::types::{LogId, LogIndex, Term};
 use crate::wal::Record;
@@ -11,6 +12,16 @@ impl Shared {
     /// The term of an entry in memory or in the WAL; `None` beyond the end, and for released entries.
     pub(super) fn term_of(&self, index: LogIndex) -> Option<Term> {
         self.log.term(index).or_else(|| self.durability.planner().term(index))
+    }
+
+    /// As [`Self::term_of`], for the mark.
+    pub(super) fn mark_of(&self, index: LogIndex) -> Option<Mark> {
+        self.durability.planner().mark(index)
+    }
+
+    /// Whether this log is equal to the sender's through that entry. `false` if the entry is released.
+    pub(super) fn has_entry(&self, mark: Mark) -> bool {
+        self.mark_of(mark.index) == Some(mark)
     }
 
     /// Entries through this index can no longer be sent: they were released, or exist only in a corrupt part
@@ -73,6 +84,7 @@ impl Shared {
             self.commit_recorded = self.commit;
             self.durability.record(&Record::Commit(self.commit));
         }
+        self.record_receipts();
         if let Some((number, ops)) = self.durability.seal(self.now, self.log.last().index) {
             out.push(ConsensusEffect::Wal(WalWork::Write { number, ops }));
         }

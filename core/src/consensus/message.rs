@@ -2,11 +2,12 @@
 //! wire.
 
 use super::{DigestMessage, Fitness, Proposal, Reconfiguration};
+use crate::history::{Mark, Outline, Receipts};
 use crate::kv::lease::{LeaseCall, LeaseTime};
 use crate::storage::Position;
 use crate::types::entry::{ChangeError, Configuration, ENTRY_OVERHEAD_BYTES, Entry};
 use crate::types::{LogId, LogIndex, MemberId, ReadId, RequestId, Revision, SnapshotId, Term};
-use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
+use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +39,8 @@ pub enum Message {
     Snapshot(SnapshotMessage),
     /// The comparison of states.
     Digest(DigestMessage),
+    /// The receiver's [receipt](Receipts), at a campaign, or if the receiver seems to lack it. Valid in any term.
+    Receipt(Mark),
 }
 
 /// Elections and replication.
@@ -68,7 +71,7 @@ pub enum RaftMessage {
     /// The leader sends entries (Raft §5.3).
     Append {
         /// The entry before `entries`. The receiver's log must have it.
-        previous: LogId,
+        previous: Mark,
         /// Empty to announce a commit, or to find out where the logs agree.
         entries: Vec<Entry>,
         /// The leader's commit index.
@@ -94,8 +97,10 @@ pub enum RaftMessage {
     },
     /// The leader's sign of life.
     Heartbeat {
-        /// The leader's commit index, but at most what the receiver has acknowledged.
-        commit: LogIndex,
+        /// The last committed entry that the receiver has acknowledged in this term.
+        commit: Mark,
+        /// Those of all members, once in each heartbeat interval. Empty in a heartbeat for a read round.
+        receipts: Receipts,
         /// The newest read round at the time of sending.
         round: u64,
         /// All members that the sender hears agree durably through this entry, so none of them needs the log
@@ -240,8 +245,8 @@ pub struct Snapshot {
     pub compact_revision: Revision,
     /// The configuration at `last`, with both halves if it is joint.
     pub configuration: Configuration,
-    /// The last entry of its log that each member has confirmed, as of `last`.
-    pub confirmed_logs: BTreeMap<MemberId, LogId>,
+    /// Ends with `last`.
+    pub history: Outline,
     /// The approximate disk space that the state needs.
     pub bytes: u64,
 }
@@ -328,7 +333,7 @@ impl Message {
                         | SnapshotMessage::Damaged { .. }
                 )
             }
-            Self::Digest(_) => true,
+            Self::Digest(_) | Self::Receipt(_) => true,
         }
     }
 
@@ -347,6 +352,7 @@ impl Message {
             Self::Read(ReadMessage::Reply { index, .. }) => *index,
             Self::Snapshot(message) => message.highest_index(),
             Self::Digest(message) => message.highest_index(),
+            Self::Receipt(receipt) => receipt.index,
             Self::Read(ReadMessage::Request(_) | ReadMessage::Rejected { .. })
             | Self::Forward(_)
             | Self::Lease(_) => LogIndex(0),
@@ -363,7 +369,10 @@ impl RaftMessage {
             }
             Self::Appended { matched, .. } => *matched,
             Self::AppendRejected { previous, hint, .. } => previous.index.max(hint.index),
-            Self::Heartbeat { commit, replicated, .. } => (*commit).max(*replicated),
+            Self::Heartbeat { commit, receipts, replicated, .. } => receipts
+                .iter()
+                .map(|(_, receipt)| receipt.index)
+                .fold(commit.index.max(*replicated), LogIndex::max),
             Self::PreVoteReply { .. }
             | Self::Vote { .. }
             | Self::HeartbeatReply { .. }

@@ -17,6 +17,7 @@
 use super::{
     ConsensusEffect, Entry, RaftMessage, ToStateHalf, WalWork, leader::Leader, quorum, shared::Shared,
 };
+use crate::history::Receipts;
 use crate::types::entry::Configuration;
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, SegmentId};
 use crate::wal::{Location, Planner};
@@ -66,6 +67,8 @@ pub(super) struct Progress {
     pub(super) heard: Monotonic,
     /// The connection of the member has closed since then.
     pub(super) is_closed: bool,
+    /// The member has given a sign of life since the last [`super::Payload::Begin`] for its silence.
+    pub(super) has_answered: bool,
 }
 
 #[derive(Debug)]
@@ -98,8 +101,8 @@ impl Leader {
         let probed = progress.probed();
         let previous = probed.unwrap_or_else(|| progress.next.previous());
         let known =
-            if progress.next > shared.unavailable_through() { shared.term_of(previous) } else { None };
-        let Some(term) = known else {
+            if progress.next > shared.unavailable_through() { shared.mark_of(previous) } else { None };
+        let Some(previous) = known else {
             self.begin_snapshot(peer, shared, out);
             return false;
         };
@@ -126,7 +129,6 @@ impl Leader {
             self.read_log(peer, shared, out);
             return false;
         };
-        let previous = LogId { term, index: previous };
         let last = entries.last().map_or(previous.index, |entry| entry.id.index);
         let bytes = entries.iter().map(Entry::bytes).sum();
         let more = !entries.is_empty();
@@ -238,7 +240,9 @@ impl Leader {
             ProgressState::Replicate => previous.index <= progress.matched,
             ProgressState::Snapshot { .. } => true,
         };
-        if !stale {
+        // Entries would repair an old copy before the next heartbeat tells it, and nobody would learn of the rollback.
+        let lacks_receipt = hint.index < shared.witness.receipts.of(from).index;
+        if !stale && !lacks_receipt {
             let agreeing = shared.log.find_conflict_by_term(hint);
             let next = agreeing.next().min(previous.index).max(progress.matched.next());
             progress.probe_from(next);
@@ -262,15 +266,24 @@ impl Leader {
     }
 
     /// Heartbeats tell each member how far it may commit, and the newest read round.
-    pub(super) fn send_heartbeats(&self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) {
+    pub(super) fn send_heartbeats(
+        &self,
+        receipts: &Receipts,
+        shared: &mut Shared,
+        out: &mut Vec<ConsensusEffect>,
+    ) {
         let round = self.rounds.newest;
         let replicated = self.unneeded_through(shared);
         shared.replicated = shared.replicated.max(replicated);
         for (peer, progress) in &self.peers {
             // A heartbeat compares no logs. Beyond `matched`, the follower may have a deposed leader's
             // entries, and would apply them.
-            let commit = shared.commit.min(progress.matched);
-            shared.send(*peer, RaftMessage::Heartbeat { commit, round, replicated }, out);
+            let commit = shared.receipt_at(progress.matched);
+            shared.send(
+                *peer,
+                RaftMessage::Heartbeat { commit, receipts: receipts.clone(), round, replicated },
+                out,
+            );
         }
     }
 }
@@ -292,6 +305,7 @@ impl Progress {
             round: 0,
             heard: now,
             is_closed: false,
+            has_answered: false,
         }
     }
 

@@ -17,10 +17,11 @@ pub(crate) const AHEAD_MAX: u64 = 1 << 52;
 
 impl Consensus {
     /// Whether to handle a message. Reports one that no correct member sends.
-    pub(super) fn accepts(&self, envelope: &Envelope, out: &mut Vec<ConsensusEffect>) -> bool {
+    pub(super) fn accepts(&mut self, envelope: &Envelope, out: &mut Vec<ConsensusEffect>) -> bool {
         let Envelope { from, to, term, ref message } = *envelope;
-        if self.has_forgotten(from, message) {
-            out.push(ConsensusEffect::OutdatedLeader { peer: from });
+        let is_plausible =
+            to == self.shared.member() && from != to && self.check_numbers(term, message).is_ok();
+        if is_plausible && !self.check_history(envelope, out) {
             return false;
         }
         // A member that has lost its state may know no other member, or only the founders.
@@ -34,17 +35,6 @@ impl Consensus {
             self.shared.report_invalid(from, reason, out);
         }
         checked.is_ok()
-    }
-
-    /// Whether the sender is a voter, although this member is the only one and has never added it. No election can
-    /// reveal that such a member runs on an old disk.
-    fn has_forgotten(&self, from: MemberId, message: &Message) -> bool {
-        let own = self.shared.member();
-        let voters = &self.configuration().voters;
-        matches!(message, Message::Raft(RaftMessage::Heartbeat { .. } | RaftMessage::PreVote { .. }))
-            && self.shared.leader == Some(own)
-            && voters.iter().eq([&own])
-            && !self.knows(from)
     }
 
     /// Whether to ignore the message because its sender was removed. A removed member that still leads is

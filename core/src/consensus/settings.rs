@@ -73,9 +73,6 @@ pub struct Limits {
     pub absent_after: Duration,
     /// Interval between checks of the whole log for disk corruption.
     pub check_log_every: Duration,
-    /// A member that has had no leader since its restart skips a random number of terms, up to this one. Two histories
-    /// then share a term with a probability of about one in this number.
-    pub skipped_terms_max: u64,
 }
 
 impl Default for Limits {
@@ -97,7 +94,6 @@ impl Default for Limits {
             kept_bytes_max: 4 << 30,
             absent_after: Duration::from_secs(10),
             check_log_every: Duration::from_secs(3_600),
-            skipped_terms_max: 1 << 20,
         }
     }
 }

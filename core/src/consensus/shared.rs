@@ -4,7 +4,7 @@
 use super::{
     ConsensusEffect, Envelope, LeaderCounts, Message, Role, Room, Settings, cluster_clock::ClusterClock,
     durability::Durability, election::Campaign, log_check::LogCheck, log_tail::Log, membership::Membership,
-    proposal::Proposals, read_index::Reads,
+    proposal::Proposals, read_index::Reads, witness::Witness,
 };
 use crate::types::entry::{Configuration, MemberHistory};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, Term, WallMs};
@@ -35,8 +35,7 @@ pub(super) struct Shared {
     /// The term that the last campaign has asked for.
     pub(super) campaign_term: Term,
     pub(super) campaign: Campaign,
-    /// Since its restart, this member has neither followed a leader nor started a term. Its disk may be an old one.
-    pub(super) may_reuse_term: bool,
+    pub(super) witness: Witness,
     pub(super) log: Log,
     pub(super) membership: Membership,
     /// The members that have started and those that were removed, according to the applied log.

@@ -126,7 +126,7 @@ impl Shared {
     pub(super) fn install(&mut self, installable: Installable, out: &mut Vec<ConsensusEffect>) {
         let Installable { last, configuration, time, state, replaces } = installable;
         // If the log has the entry, it is committed here too and only has to be applied.
-        let holds = self.term_of(last.index) == Some(last.term);
+        let holds = self.has_entry(last);
         if holds {
             self.commit_through(last.index);
         }
@@ -134,7 +134,7 @@ impl Shared {
         // these copies (Raft, figure 13).
         if holds && replaces && last.index >= self.applied {
             self.cluster_clock.on_logged(time);
-            return self.adopt(last, configuration, state, out);
+            return self.adopt(last.id(), configuration, state, out);
         }
         // Installing could take the state back, and void committed entries after `last`.
         if last.index <= self.commit {
@@ -142,6 +142,7 @@ impl Shared {
         }
         // The log has no entry `last`. Everything from there on was overruled and promises nothing any more.
         let write = self.durability.install(last, state, self.commit);
+        let last = last.id();
         // The last term and the members must come from the snapshot (Raft §7). With the term of an overruled
         // entry, no append would fit this log. With the old members, this member would count wrong quorums.
         self.log = Log::new(last, Vec::new());

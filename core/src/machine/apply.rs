@@ -12,8 +12,9 @@ use crate::cluster::feature_level::{FeatureLevel, FeatureLevels, LevelAnnounceme
 use crate::cluster::lineage::{Lineage, LineageStep};
 use crate::command::{
     Alarm, AlarmChange, AlarmKind, ApplyError, BumpRevision, Command, Compact, ConfirmedLog, Header,
-    MemberAttributes, OpReply, Reply, RequestError, Txn, ValueForm, decode_stored,
+    MemberAttributes, OpReply, Reply, RequestError, Superseded, Txn, ValueForm, decode_stored,
 };
+use crate::history::{Begins, Chain, Loss, Mark, Outline, Point};
 use crate::kv::auth::{self, Auth, AuthChange};
 use crate::kv::lease::LeaseChange;
 use crate::kv::mvcc::KvHash;
@@ -59,6 +60,12 @@ pub(super) struct Applier<R: StateReader> {
     /// The form of the values in the command that is being applied.
     pub values: ValueForm,
     pub applied: LogId,
+    /// That of `applied`.
+    pub chain: Chain,
+    /// See [`Outline::changed`].
+    pub changed: Point,
+    begins: Begins,
+    loss: Option<Loss>,
     /// A hash over every applied entry and the rows it wrote.
     pub digest: RunningHash,
     /// The digest at each entry whose index is a multiple of `digest_entries`, until
@@ -75,7 +82,7 @@ pub(super) struct Applier<R: StateReader> {
     pub configuration: Option<Arc<Configuration>>,
     attributes: Arc<BTreeMap<MemberId, MemberAttributes>>,
     /// See [`ConfirmedLog`].
-    confirmed: Arc<BTreeMap<MemberId, LogId>>,
+    confirmed: BTreeMap<MemberId, LogId>,
     pub alarms: BTreeSet<Alarm>,
     removed: Arc<BTreeSet<MemberId>>,
     pub founders: u64,
@@ -120,7 +127,11 @@ impl<R: StateReader> Applier<R> {
             index_log,
             values: ValueForm::Plain,
             applied: tables.applied.applied,
-            digest: tables.applied.chain,
+            chain: tables.chain,
+            changed: tables.changed,
+            begins: tables.begins,
+            loss: tables.loss,
+            digest: tables.applied.digest,
             marks: Vec::new(),
             digest_entries: limits.digest_entries,
             reply_bytes: limits.reply_bytes,
@@ -130,7 +141,7 @@ impl<R: StateReader> Applier<R> {
             is_diverged: tables.is_diverged,
             configuration: tables.configuration.map(Arc::new),
             attributes: Arc::new(tables.attributes),
-            confirmed: Arc::new(tables.confirmed),
+            confirmed: tables.confirmed,
             alarms: tables.alarms,
             removed: Arc::new(tables.removed),
             founders: tables.founders,
@@ -172,6 +183,44 @@ impl<R: StateReader> Applier<R> {
         }
     }
 
+    fn point(&self) -> Point {
+        Point { mark: Mark::new(self.applied, self.chain), revision: self.store.revision }
+    }
+
+    pub fn outline(&self) -> Outline {
+        Outline { begins: self.begins.clone(), end: self.point(), changed: self.changed }
+    }
+
+    /// Differs after each change of the keys, the users or the quotas.
+    fn content_version(&self) -> impl PartialEq + use<R> {
+        let v2_index = self.v2.space().index(0);
+        (
+            self.store.revision,
+            v2_index,
+            self.auth.revision(),
+            self.auth.is_enabled(),
+            self.ledger.quotas.revision(),
+        )
+    }
+
+    /// Makes an applied entry the last one of the history.
+    fn extend_history(&mut self, entry: &Entry, has_changed: bool) {
+        let begins = matches!(entry.payload, Payload::Begin(_)) || entry.id.term > self.applied.term;
+        self.chain = self.point().mark.then(entry).chain;
+        self.applied = entry.id;
+        // Another member may have applied the entries without a chain under a release that recorded no history.
+        if self.chain == Chain::default() {
+            return;
+        }
+        if has_changed {
+            self.changed = self.point();
+        }
+        if begins {
+            self.begins.push(self.point());
+            tables::BEGINS.write(&self.begins, &mut self.batch);
+        }
+    }
+
     pub fn snapshot(&self, compaction_hashes: Arc<[KvHash]>, earlier: Earlier<R>) -> View<R> {
         View {
             store: self.store.clone(),
@@ -180,7 +229,8 @@ impl<R: StateReader> Applier<R> {
             applied: self.applied,
             configuration: self.configuration.clone().unwrap_or_default(),
             attributes: Arc::clone(&self.attributes),
-            confirmed: Arc::clone(&self.confirmed),
+            history: self.outline(),
+            loss: self.loss,
             alarms: self.alarms.iter().copied().collect(),
             removed: Arc::clone(&self.removed),
             founders: self.founders,
@@ -201,7 +251,7 @@ impl<R: StateReader> Applier<R> {
     pub fn take_batch(&mut self) -> (WriteBatch, tables::Applied) {
         self.index_log.flush(&mut self.batch);
         let mark =
-            tables::Applied { applied: self.applied, revision: self.store.revision, chain: self.digest };
+            tables::Applied { applied: self.applied, revision: self.store.revision, digest: self.digest };
         (core::mem::take(&mut self.batch), mark)
     }
 
@@ -217,11 +267,12 @@ impl<R: StateReader> Applier<R> {
         if let Some(v2_index) = entry.payload.request().and_then(RequestId::v2_index_of_etcd) {
             self.note_entry_of_etcd(v2_index);
         }
+        let before = self.content_version();
         let reply = self.apply_payload(entry)?;
         self.levels
             .check(self.supported_level)
             .map_err(|error| Fatal(format!("entry {}: {error}", entry.id)))?;
-        self.applied = entry.id;
+        self.extend_history(entry, self.content_version() != before);
         self.digest.word(entry.id.index.0);
         if entry.id.index.0.is_multiple_of(self.digest_entries) && self.import_check.is_none() {
             self.marks.push((entry.id.index, self.digest.value()));
@@ -232,7 +283,7 @@ impl<R: StateReader> Applier<R> {
 
     fn apply_payload(&mut self, entry: &Entry) -> Result<Option<OwnReply>, Fatal> {
         match &entry.payload {
-            Payload::Empty => Ok(None),
+            Payload::Empty | Payload::Begin(_) => Ok(None),
             Payload::Configuration { request, configuration } => {
                 self.apply_configuration(entry.id, configuration);
                 let own =
@@ -288,6 +339,7 @@ impl<R: StateReader> Applier<R> {
             Command::Txn(request) => self.apply_txn(command, request, needs_reply),
             Command::Compact(request) => Ok(self.compact(*request)?),
             Command::Alarm(change) => Ok(self.change_alarm(*change)),
+            Command::Superseded(proof) => Ok(self.raise_superseded(proof)),
             Command::Publish(attributes) => Ok(self.publish(attributes)?),
             Command::ConfirmLog(confirmed) => Ok(self.confirm_log(*confirmed)?),
             Command::AnnounceLevel(announcement) => Ok(self.announce_level(*announcement)?),
@@ -450,6 +502,18 @@ impl<R: StateReader> Applier<R> {
         Reply::Alarm { revision: self.store.revision, alarms }
     }
 
+    /// The first report with revisions stays for as long as the alarm, because a later one may know less.
+    fn raise_superseded(&mut self, Superseded { holder, history }: &Superseded) -> Reply {
+        let kind = AlarmKind::Superseded;
+        let loss = Loss::between(&self.outline(), *holder, history.as_ref());
+        let known = self.loss.filter(|_| self.is_raised(kind));
+        if known.is_none_or(|known| known.revisions.is_none() && loss.revisions.is_some()) {
+            self.loss = Some(loss);
+            self.write_small(|_, batch| tables::LOSS.write(&loss, batch));
+        }
+        self.change_alarm(AlarmChange { alarm: Alarm { member: MemberId(0), kind }, active: true })
+    }
+
     fn check_member(&self, member: MemberId) -> Result<(), ApplyError> {
         let is_known =
             self.configuration.as_ref().is_some_and(|members| members.peer_urls.contains_key(&member));
@@ -468,7 +532,7 @@ impl<R: StateReader> Applier<R> {
     /// counts.
     fn confirm_log(&mut self, ConfirmedLog { member, last }: ConfirmedLog) -> Result<Reply, ApplyError> {
         self.check_member(member)?;
-        let confirmed = Arc::make_mut(&mut self.confirmed).entry(member).or_default();
+        let confirmed = self.confirmed.entry(member).or_default();
         *confirmed = last.max(*confirmed);
         self.write_small(|state, batch| tables::CONFIRMED.write(&state.confirmed, batch));
         Ok(Reply::Published)
@@ -533,7 +597,7 @@ impl<R: StateReader> Applier<R> {
             self.write_small(|state, batch| tables::ATTRIBUTES.write(&state.attributes, batch));
         }
         if self.confirmed.keys().any(|id| !members.contains_key(id)) {
-            Arc::make_mut(&mut self.confirmed).retain(|id, _| members.contains_key(id));
+            self.confirmed.retain(|id, _| members.contains_key(id));
             self.write_small(|state, batch| tables::CONFIRMED.write(&state.confirmed, batch));
         }
         // A removed member can no longer clear the alarm for its disk.

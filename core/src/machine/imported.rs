@@ -107,8 +107,8 @@ impl ImportWriter {
             tables::LEVELS.write(&FeatureLevels::reached(FeatureLevel::QUOTAS), batch);
         }
         tables::write_format(batch);
-        Applied { applied: state.applied, revision: state.revision, chain: RunningHash::default() }
-            .write(batch);
+        Applied { applied: state.applied, revision: state.revision, digest: RunningHash::default() }
+            .write(Default::default(), batch);
         tables::IMPORT_CHECK.write(&ImportCheck::default(), batch);
         if state.compact_revision.0 > 0 {
             tables::COMPACT_REVISION.write(&state.compact_revision, batch);

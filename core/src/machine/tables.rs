@@ -5,6 +5,7 @@ use super::ImportCheck;
 use crate::cluster::feature_level::FeatureLevels;
 use crate::cluster::lineage::Lineage;
 use crate::command::{Alarm, MemberAttributes};
+use crate::history::{Begins, Chain, Loss, Mark, Outline, Point};
 use crate::kv::auth::{self, Auth};
 use crate::kv::lease::Lease;
 use crate::kv::mvcc::hash::RunningHash;
@@ -36,7 +37,13 @@ pub(super) const COMPACT_REVISION: Row<Revision> = Row::at(b"compacted");
 pub(super) const CHECKPOINT: Row<Checkpoint> = Row::at(b"checkpoint");
 pub(super) const CONFIGURATION: Row<Configuration> = Row::at(b"configuration");
 pub(super) const ATTRIBUTES: Row<BTreeMap<MemberId, MemberAttributes>> = Row::at(b"members");
-/// The last entry of its log that each member has confirmed.
+/// The chain of the last applied entry, and [`Outline::changed`]. Written with each batch, unless the chain is 0.
+const CHAIN: Row<(Chain, Point)> = Row::at(b"chain");
+/// Missing before the first one.
+pub(super) const BEGINS: Row<Begins> = Row::at(b"begins");
+/// Only present after an alarm for newer data.
+pub(super) const LOSS: Row<Loss> = Row::at(b"loss");
+/// See [`crate::command::ConfirmedLog`].
 pub(super) const CONFIRMED: Row<BTreeMap<MemberId, LogId>> = Row::at(b"confirmed");
 pub(super) const ALARMS: Row<BTreeSet<Alarm>> = Row::at(b"alarms");
 /// Missing while no member has announced more than the first feature level.
@@ -89,12 +96,15 @@ pub(super) struct Applied {
     pub applied: LogId,
     pub revision: Revision,
     /// A hash over every applied entry and the rows it wrote.
-    pub chain: RunningHash,
+    pub digest: RunningHash,
 }
 
 impl Applied {
-    pub fn write(&self, batch: &mut WriteBatch) {
+    pub fn write(&self, (chain, changed): (Chain, Point), batch: &mut WriteBatch) {
         APPLIED.write(self, batch);
+        if chain != Chain::default() {
+            CHAIN.write(&(chain, changed), batch);
+        }
     }
 }
 
@@ -105,6 +115,10 @@ pub(super) struct Tables {
     /// `false` for a new store, which has no row for its format yet.
     pub has_format: bool,
     pub applied: Applied,
+    pub chain: Chain,
+    pub changed: Point,
+    pub begins: Begins,
+    pub loss: Option<Loss>,
     pub compact_revision: Revision,
     pub checkpoint: Checkpoint,
     pub imported_through: Revision,
@@ -123,6 +137,19 @@ pub(super) struct Tables {
 }
 
 impl Tables {
+    /// The last applied entry.
+    pub const fn mark(&self) -> Mark {
+        Mark::new(self.applied.applied, self.chain)
+    }
+
+    pub fn history(&self) -> Outline {
+        Outline {
+            begins: self.begins.clone(),
+            end: Point { mark: self.mark(), revision: self.applied.revision },
+            changed: self.changed,
+        }
+    }
+
     pub fn load<R: StateReader>(reader: &R) -> Result<Self, ReadFailed> {
         let format = FORMAT.read(reader)?;
         if let Some(found) = format.filter(|found| *found != STATE_FORMAT) {
@@ -132,16 +159,21 @@ impl Tables {
             )));
         }
         let fresh =
-            Applied { applied: LogId::default(), revision: Revision(1), chain: RunningHash::default() };
+            Applied { applied: LogId::default(), revision: Revision(1), digest: RunningHash::default() };
         if RECEIVING.read(reader)?.is_some() {
             return Err(ReadFailed::Damaged("the state store has an incomplete snapshot".into()));
         }
+        let (chain, changed) = CHAIN.read(reader)?.unwrap_or_default();
         let configuration = CONFIGURATION.read(reader)?;
         // The row for the founders is missing until the first configuration entry is applied.
         let members = configuration.as_ref().map_or(0, |configuration| configuration.peer_urls.len() as u64);
         Ok(Self {
             has_format: format.is_some(),
             applied: APPLIED.read(reader)?.unwrap_or(fresh),
+            chain,
+            changed,
+            begins: BEGINS.read(reader)?.unwrap_or_default(),
+            loss: LOSS.read(reader)?,
             compact_revision: COMPACT_REVISION.read(reader)?.unwrap_or(Revision(-1)),
             checkpoint: CHECKPOINT.read(reader)?.unwrap_or_default(),
             imported_through: IMPORTED.read(reader)?.unwrap_or_default(),

@@ -3,6 +3,7 @@
 use super::tables::{self, Tables};
 use super::{Machine, MachineSettings};
 use crate::consensus::Snapshot;
+use crate::history::{Relation, compare};
 use crate::kv::mvcc::allowance::Allowance;
 use crate::kv::mvcc::index::Index;
 use crate::storage::{Position, ReadFailed, StateReader, Table, WriteBatch, rows};
@@ -67,6 +68,7 @@ impl<R: StateReader> Machine<R> {
     /// As [`super::stored_applied`], or the store has applied entries but lacks a configuration.
     pub fn describe(&self, reader: &R, id: SnapshotId) -> Result<Option<Snapshot>, ReadFailed> {
         let tables = Tables::load(reader)?;
+        let history = tables.history();
         let Some(configuration) = tables.configuration else {
             let is_empty = tables.applied.applied == LogId::default();
             return if is_empty {
@@ -78,23 +80,18 @@ impl<R: StateReader> Machine<R> {
         Ok(Some(Snapshot {
             id,
             last: tables.applied.applied,
-            digest: tables.applied.chain.value(),
+            digest: tables.applied.digest.value(),
             revision: tables.applied.revision,
             compact_revision: tables.compact_revision,
             configuration,
-            confirmed_logs: tables.confirmed,
+            history,
             bytes: self.view.snapshot_bytes(),
         }))
     }
 
-    /// Whether a state claims to follow this one, but lacks this member's last confirmation of its log. Only this
-    /// member proposes one, so the sender's history has left this member's before it.
-    pub(crate) fn is_forgotten_by(&self, snapshot: &Snapshot) -> bool {
-        let member = self.member();
-        snapshot.last.index >= self.applied().index
-            && snapshot.configuration.contains(member)
-            && snapshot.confirmed_logs.get(&member) < self.view.confirmed_logs().get(&member)
-            && !self.is_diverged()
+    /// Whether an offered state lacks entries of this one, although it has others.
+    pub(crate) fn is_forked_from(&self, snapshot: &Snapshot) -> bool {
+        compare(&self.applier.outline(), &snapshot.history) == Relation::Forked
     }
 
     /// Opens another store with the settings of this machine. Gives up as soon as that exceeds the allowance.

@@ -3,6 +3,7 @@
 use super::opening::{check_rows, open_store};
 use super::tables::Tables;
 use crate::command::MemberAttributes;
+use crate::history::Outline;
 use crate::kv::mvcc::allowance::Allowance;
 use crate::kv::mvcc::revision_id::first_of;
 use crate::storage::{ReadFailed, StateReader, Table, revision_key};
@@ -17,6 +18,8 @@ use core::ops::ControlFlow;
 pub struct StoreSummary {
     /// The last entry whose changes are stored.
     pub applied: LogId,
+    /// Ends with `applied`.
+    pub history: Outline,
     /// The newest revision of the keys.
     pub revision: Revision,
     /// -1 before the first compaction.
@@ -51,6 +54,7 @@ pub fn verify<R: StateReader>(
     })?;
     Ok(StoreSummary {
         applied: tables.applied.applied,
+        history: tables.history(),
         revision: store.revision,
         compact_revision: store.compact_revision,
         rows: store.size.versions,

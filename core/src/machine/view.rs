@@ -9,6 +9,7 @@ use crate::command::{
     Alarm, AlarmKind, COMMAND_BYTES, Command, CompareTarget, Member, MemberAttributes, Op, OpReply, Prepared,
     Range, RangeReply, RequestError, SizeLimit, SortTarget, Txn, TxnReply, prepare, raft_request_bytes,
 };
+use crate::history::{Loss, Outline};
 use crate::kv::auth::{Auth, AuthChange, AuthError, Caller};
 use crate::kv::lease::{Lease, LeaseCounts};
 use crate::kv::mvcc::cost::{self, Older};
@@ -45,7 +46,8 @@ pub struct View<R: StateReader> {
     pub(super) applied: LogId,
     pub(super) configuration: Arc<Configuration>,
     pub(super) attributes: Arc<BTreeMap<MemberId, MemberAttributes>>,
-    pub(super) confirmed: Arc<BTreeMap<MemberId, LogId>>,
+    pub(super) history: Outline,
+    pub(super) loss: Option<Loss>,
     pub(super) alarms: Arc<[Alarm]>,
     pub(super) removed: Arc<BTreeSet<MemberId>>,
     pub(super) founders: u64,
@@ -155,11 +157,16 @@ impl<R: StateReader> View<R> {
         &self.removed
     }
 
-    /// For each member, the entry through which its log durably has all committed entries, see
-    /// [`crate::command::ConfirmedLog`].
+    /// The short form of the entries through [`Self::applied`].
     #[must_use]
-    pub fn confirmed_logs(&self) -> &BTreeMap<MemberId, LogId> {
-        &self.confirmed
+    pub const fn outline(&self) -> &Outline {
+        &self.history
+    }
+
+    /// Where the newer data is, during the alarm [`AlarmKind::Superseded`].
+    #[must_use]
+    pub fn loss(&self) -> Option<Loss> {
+        self.loss.filter(|_| self.is_superseded())
     }
 
     /// The applied configuration. Consensus may already use a newer one.

@@ -41,10 +41,11 @@ impl Display for LogInput {
             Self::Dismissed(Dismissal::FoundedBeside(_)) => {
                 write!(f, "dismissed: a founder has earlier data")
             }
+            Self::Dismissed(Dismissal::BeforeRestore(_)) => write!(f, "dismissed: from before a restore"),
             Self::Dismissed(Dismissal::Cloned) => write!(f, "dismissed: a clone"),
             Self::Dismissed(Dismissal::LeftBehind(end)) => write!(f, "dismissed: left behind at {end}"),
             Self::Purge => write!(f, "purge the log"),
-            Self::Superseded => write!(f, "newer data exists outside of this cluster"),
+            Self::Superseded(_) => write!(f, "newer data exists outside of this cluster"),
             Self::Banned(reason) => write!(f, "banned: {reason}"),
             Self::Removed => write!(f, "a peer reports that this member was removed"),
             Self::Disk(space) => {
@@ -102,6 +103,7 @@ impl Display for MemberEvent {
             Self::RoleChanged { term, role, .. } => write!(f, "became {role}@{term}"),
             Self::InvalidMessage { peer, reason } => write!(f, "invalid message from n{peer}: {reason}"),
             Self::NoLongerFresh => write!(f, "no longer fresh"),
+            Self::Forked(fork) => write!(f, "{fork}"),
             Self::Outdated(_) => write!(f, "the data is an old copy"),
             Self::BanIgnored(reason) => write!(f, "ban ignored: {reason}"),
             Self::Removed => write!(f, "this member was removed"),
@@ -150,6 +152,7 @@ impl Display for ToStateHalf {
             Self::SyncNow(index) => write!(f, "sync now through {index}"),
             Self::Short(is_short) => write!(f, "is short: {is_short}"),
             Self::SaveSpace(saves) => write!(f, "save space: {saves}"),
+            Self::ShowHistory => write!(f, "show the history"),
             Self::DropUnfinished => write!(f, "drop an unfinished snapshot"),
             Self::RowRoom(bytes) => write!(f, "room for {bytes} bytes of rows"),
             Self::Digest { from, message } => write!(f, "from n{from}: {message}"),
@@ -183,6 +186,7 @@ impl Display for ToLogHalf {
             Self::AskForState { first } => write!(f, "needs a state for a log from {first} on"),
             Self::Oversized(snapshot) => write!(f, "the state through {} exceeds the memory", snapshot.last),
             Self::Undecided => write!(f, "no quorum agrees on a state"),
+            Self::History(history) => write!(f, "the history ends with {}", history.end.mark),
             Self::OutdatedLeader(peer) => write!(f, "the state of n{peer} lacks a committed entry"),
             Self::FeatureLevel { cluster, due: None } => write!(f, "feature level {cluster}"),
             Self::FeatureLevel { cluster, due: Some(due) } => {

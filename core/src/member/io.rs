@@ -12,6 +12,7 @@ use crate::consensus::{
     Configuration, DigestMessage, DiskShortage, Envelope, Installable, MemberHistory, Role, Snapshot,
     SnapshotMessage, Trouble,
 };
+use crate::history::{Fork, Holder, Outline};
 use crate::kv::lease::LeaseChange;
 use crate::kv::mvcc::Cleaning;
 use crate::machine::{StateSize, View};
@@ -44,7 +45,7 @@ pub enum LogInput {
     /// A member of this cluster, or of its successor, has evidence that this process must stop.
     Dismissed(Dismissal),
     /// There is proof that this cluster has gone back in time. The host repeats this until the alarm is raised.
-    Superseded,
+    Superseded(Holder),
     /// A defragmentation: remove all of today's files of the WAL. Ignored until this incarnation is durable.
     Purge,
     /// A measurement of the free space, every [`super::DISK_INTERVAL`].
@@ -131,6 +132,8 @@ pub enum MemberEvent {
     /// The data is an old copy or a clone. The host ends the process at once, and keeps the data, but never runs it
     /// as this member again: the peers may forget their evidence.
     Outdated(Dismissal),
+    /// This member and a peer have committed different entries. The event repeats while the two are connected.
+    Forked(Fork),
     /// This leader transfers its leadership, because it is about to stop.
     HandingOver {
         /// The target of the transfer.
@@ -337,6 +340,8 @@ pub enum ToLogHalf {
     Undecided,
     /// That member has offered a state that lacks a committed entry.
     OutdatedLeader(MemberId),
+    /// The answer to [`ToStateHalf::ShowHistory`].
+    History(Outline),
     /// The cluster's feature level or the due announcement has changed.
     FeatureLevel {
         /// The level that the cluster uses.

@@ -5,6 +5,7 @@ mod deadlines;
 mod disk;
 mod dismissals;
 mod feature_level;
+mod forks;
 mod leases;
 mod state_messages;
 
@@ -24,6 +25,7 @@ use crate::command::limit::Limit;
 use crate::command::{Command, Prepared, RequestError, encode_command};
 use crate::consensus::{self, Configuration, Consensus, DiskShortage, Envelope, RaftStatus, Role};
 use crate::consensus::{ConsensusEffect, ConsensusInput, MemberHistory, Proposal, Reconfiguration, Waiter};
+use crate::history::Fork;
 use crate::kv::lease::Lease;
 use crate::machine::StateSize;
 use crate::types::timeline::Timeline;
@@ -103,8 +105,7 @@ pub struct LogHalf {
     reported_removed: bool,
     /// The recent dismissals as a clone.
     cloned: dismissals::Streak,
-    /// The recent signs that the leader runs on an old copy of its data.
-    outdated_leader: dismissals::Streak,
+    fork: Option<forks::Signs>,
     /// After a disk failure: when the process ends, and the reason.
     ends: Option<(Monotonic, String)>,
 }
@@ -133,7 +134,7 @@ impl LogHalf {
             has_removal: history.removed.contains(&member),
             reported_removed: false,
             cloned: dismissals::Streak::default(),
-            outdated_leader: dismissals::Streak::default(),
+            fork: None,
             consensus: Consensus::new(consensus, recovered, configuration, history, applied, now),
             effects: Vec::new(),
             is_open: false,
@@ -181,6 +182,7 @@ impl LogHalf {
             applied: self.applied,
             leases: self.leases.counts(),
             shortage: self.shortage,
+            fork: self.fork.map(|signs| signs.last),
             ..self.consensus.status()
         }
     }
@@ -232,7 +234,7 @@ impl LogHalf {
             LogInput::Banned(reason) => out.push(LogEffect::Event(MemberEvent::BanIgnored(reason))),
             LogInput::Removed => self.is_removed = true,
             LogInput::Dismissed(dismissal) => self.on_dismissal(now, dismissal, out),
-            LogInput::Superseded => self.raise_superseded(now, out),
+            LogInput::Superseded(holder) => self.raise_superseded(now, holder, None, out),
             LogInput::Purge => {
                 if self.is_open {
                     self.step_consensus(now, ConsensusInput::Purge, out);
@@ -248,6 +250,7 @@ impl LogHalf {
             }
             LogInput::Stop => self.is_stopping = true,
         }
+        self.forget_old_fork(now);
         self.expire(now, out);
         self.expire_v2(now, out);
         self.tick_quotas(now, out);
@@ -322,6 +325,10 @@ impl LogHalf {
         }
         let waiter = Waiter { local_id: Some(local_id), deadline, timeline };
         match body {
+            // The leader cannot confirm a read of this data, and its own data is not the newest.
+            Body::Read if self.fork.is_some_and(|signs| matches!(signs.last, Fork::OutdatedLeader(_))) => {
+                out.push(LogEffect::Reply(local_id, Err(RequestError::Corrupt), timeline));
+            }
             // The answer would need entries that this member does not get.
             Body::Propose(_) | Body::Reconfigure(_) | Body::Read
                 if self.shortage.is_some_and(DiskShortage::stops_member) =>
@@ -484,7 +491,7 @@ impl LogHalf {
         if let Some(envelope) = self.admit_to_disk(now, envelope, out) {
             self.step_consensus(now, ConsensusInput::Receive(envelope), out);
         }
-        self.report_outdated_leader(now, out);
+        self.report_fork(now, out);
     }
 
     // The disk.
@@ -581,7 +588,8 @@ impl LogHalf {
                 out.push(LogEffect::Event(MemberEvent::LogDamaged(segment)));
                 out.push(LogEffect::State(ToStateHalf::SyncThrough(through)));
             }
-            ConsensusEffect::OutdatedLeader { peer } => self.on_outdated_leader(now, peer, out),
+            ConsensusEffect::OutdatedLeader { peer } => self.on_fork(now, Fork::OutdatedLeader(peer), out),
+            ConsensusEffect::WentBack { peer } => self.on_fork(now, Fork::WentBack(peer), out),
             ConsensusEffect::LostEntries(entry) => self.stop_outdated(Dismissal::OldCopy(entry), out),
             ConsensusEffect::InvalidMessage { peer, reason } => {
                 out.push(LogEffect::Event(MemberEvent::InvalidMessage { peer, reason }))

@@ -318,7 +318,7 @@ impl Snapshot {
             revision: Revision(1),
             compact_revision: Revision(-1),
             configuration: Default::default(),
-            confirmed_logs: Default::default(),
+            history: Default::default(),
             bytes,
         }
     }

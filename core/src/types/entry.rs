@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 /// One position of the replicated log (Raft §5.3).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Entry {
-    /// Two entries with the same id are equal, on all members.
+    /// Two entries with the same id are equal on all members, unless disks went back in time: see [`crate::history`].
     pub id: LogId,
     /// Applied once the entry is committed.
     pub payload: Payload,
@@ -26,7 +26,7 @@ pub struct Entry {
 /// The content of an entry. Append-only: the variant numbers are on disk and on the wire.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Payload {
-    /// A leader's first entry in its term. Committing it commits all earlier entries (Raft §5.4.2, §8).
+    /// Changes nothing. Imported logs have such entries, and those of 0.1.0-rc.1 begin each term with one.
     Empty,
     /// A change of the state machine.
     Command {
@@ -43,6 +43,9 @@ pub enum Payload {
         /// All members after the change, not only the difference.
         configuration: Configuration,
     },
+    /// A leader's first entry in its term. Committing it commits all earlier entries (Raft §5.4.2, §8). The number is
+    /// random for each process, so that a term that is led twice has different [chains](crate::history::Chain).
+    Begin(u64),
 }
 
 /// The assumed size of an entry without its command.
@@ -54,7 +57,7 @@ impl Entry {
     pub fn bytes(&self) -> usize {
         ENTRY_OVERHEAD_BYTES
             + match &self.payload {
-                Payload::Empty => 0,
+                Payload::Empty | Payload::Begin(_) => 0,
                 Payload::Command { command, .. } => command.len(),
                 Payload::Configuration { configuration, .. } => configuration
                     .peer_urls
@@ -72,7 +75,7 @@ impl Payload {
     #[must_use]
     pub const fn request(&self) -> Option<RequestId> {
         match self {
-            Self::Empty => None,
+            Self::Empty | Self::Begin(_) => None,
             Self::Command { request, .. } => Some(*request),
             Self::Configuration { request, .. } => *request,
         }

@@ -1,8 +1,10 @@
-//! An index in memory: which entries each segment holds, and at which offsets. The index needs four bytes per
+//! An index in memory: which entries each segment holds, and at which offsets. The index needs twelve bytes per
 //! entry. A read never reaches truncated entries.
 
 use super::Location;
 use super::record::LogPosition;
+use crate::history::{Chain, Mark};
+use crate::types::entry::Entry;
 use crate::types::{LogId, LogIndex, SegmentId, Term};
 use alloc::{collections::VecDeque, vec::Vec};
 
@@ -39,6 +41,8 @@ pub(super) struct SegmentedLog {
     pub segments: VecDeque<Segment>,
     /// The first entry of each term, `base` first. Gives the term of every entry without reading it.
     terms: VecDeque<LogId>,
+    /// The chain of each entry, that of `base` first. While the log ends below `base`, only that of the end.
+    chains: VecDeque<Chain>,
     end: LogIndex,
 }
 
@@ -73,7 +77,12 @@ impl Segment {
 
 impl SegmentedLog {
     pub fn new(base: LogId) -> Self {
-        Self { segments: VecDeque::new(), terms: VecDeque::from([base]), end: base.index }
+        Self {
+            segments: VecDeque::new(),
+            terms: VecDeque::from([base]),
+            chains: VecDeque::from([Chain::default()]),
+            end: base.index,
+        }
     }
 
     /// The entry before the first one in the segments.
@@ -106,14 +115,33 @@ impl SegmentedLog {
         Some(self.terms[after.checked_sub(1)?].term)
     }
 
+    /// The mark of an entry from `base` through `end`.
+    pub fn mark(&self, index: LogIndex) -> Option<Mark> {
+        let at = usize::try_from(index.0.checked_sub(self.base().index.0)?).ok()?;
+        Some(Mark { term: self.term(index)?, index, chain: *self.chains.get(at)? })
+    }
+
+    /// The chain of the last entry.
+    pub fn chain(&self) -> Chain {
+        self.chains[self.chains.len() - 1]
+    }
+
+    /// Sets the chain of the last entry, for a recovery that has not read the entries before it.
+    pub fn set_chain(&mut self, chain: Chain) {
+        *self.chains.back_mut().expect("the base has a chain") = chain;
+    }
+
     /// Adds an entry whose record is in the newest segment.
-    pub fn push(&mut self, id: LogId, start: u64, end: u64) {
+    pub fn push(&mut self, entry: &Entry, start: u64, end: u64) {
+        let id = entry.id;
         assert!(id.index == self.end.next(), "entry {id} after {}", self.end);
+        let chain = Mark::new(self.end(), self.chain()).then(entry).chain;
         self.end = id.index;
         if id.index <= self.base().index {
             self.terms[0].term = id.term;
-            return;
+            return self.set_chain(chain);
         }
+        self.chains.push_back(chain);
         if id.term != self.terms[self.terms.len() - 1].term {
             self.terms.push_back(id);
         }
@@ -133,6 +161,10 @@ impl SegmentedLog {
             return;
         }
         self.end = from.previous();
+        match self.end.0.checked_sub(self.base().index.0) {
+            Some(kept) => self.chains.truncate(kept as usize + 1),
+            None => self.chains = VecDeque::from([Chain::default()]),
+        }
         // A term whose first entry is removed must go, too. Otherwise the end of the log would claim a term
         // that none of its entries has, and pass for newer than it is.
         while self.terms.len() > 1 && self.terms[self.terms.len() - 1].index >= from {
@@ -148,9 +180,10 @@ impl SegmentedLog {
     }
 
     /// Voids everything. The log continues after `last`.
-    pub fn reset(&mut self, last: LogId) {
+    pub fn reset(&mut self, last: Mark) {
         self.segments.iter_mut().for_each(Segment::void);
-        self.terms = VecDeque::from([last]);
+        self.terms = VecDeque::from([last.id()]);
+        self.chains = VecDeque::from([last.chain]);
         self.end = last.index;
     }
 
@@ -193,6 +226,8 @@ impl SegmentedLog {
         if let Some(base) = first.filter(|base| base.index > self.base().index) {
             // The entry in the header may have been truncated since, so the term comes from the log.
             let base = LogId { term: self.term(base.index).unwrap_or(base.term), index: base.index };
+            let released = (base.index.0 - self.base().index.0) as usize;
+            self.chains.drain(..released.min(self.chains.len() - 1));
             while self.terms.len() > 1 && self.terms[1].index <= base.index {
                 self.terms.pop_front();
             }

@@ -8,6 +8,7 @@ use super::record::{
 use super::{
     Cipher, FIRST_SEGMENT_BYTES, Identity, Location, Record, Recovered, SegmentHeader, WalDamage, WalSettings,
 };
+use crate::history::{Chain, History, Mark, Receipts};
 use crate::storage::WalOp;
 use crate::types::entry::Entry;
 use crate::types::{
@@ -65,7 +66,7 @@ pub struct Planner {
 }
 
 /// The state that each segment header repeats, as of the last record.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct HardState {
     pub incarnation: Incarnation,
     pub term: Term,
@@ -73,6 +74,7 @@ pub(super) struct HardState {
     pub commit: LogIndex,
     pub state: StateNumber,
     pub lineage: Option<LineageId>,
+    pub receipts: Receipts,
 }
 
 /// Where writing continues after a recovery.
@@ -245,11 +247,21 @@ impl Planner {
         }
         self.recorded = self.recorded.max(self.synced_through);
         self.note(record, offset, offset + taken);
+        if matches!(record, Record::Truncate { .. })
+            && let Some(chain) = self.chain_record()
+        {
+            self.append(&chain);
+        }
+    }
+
+    fn chain_record(&self) -> Option<Record> {
+        Some(self.log.chain()).filter(|chain| *chain != Chain::default()).map(Record::Chain)
     }
 
     /// Voids the whole log, which continues after `last` in a new segment. All earlier segments are released
     /// at once, because one of them may be damaged.
-    pub fn install(&mut self, last: LogId, state: StateNumber) {
+    pub fn install(&mut self, last: impl Into<Mark>, state: StateNumber) {
+        let last = last.into();
         assert!(state > self.state.state, "state {state} after state {}", self.state.state);
         self.append(&Record::Install { last, state });
         self.begin_segment(0);
@@ -301,6 +313,12 @@ impl Planner {
     #[must_use]
     pub const fn lineage(&self) -> Option<LineageId> {
         self.state.lineage
+    }
+
+    /// The newest receipts in the records.
+    #[must_use]
+    pub const fn receipts(&self) -> &Receipts {
+        &self.state.receipts
     }
 
     /// The number of the next write.
@@ -498,7 +516,7 @@ impl Planner {
             Record::Incarnation(incarnation) => self.state.incarnation = *incarnation,
             Record::HardState { term, vote } => (self.state.term, self.state.vote) = (*term, *vote),
             Record::Commit(index) => self.state.commit = self.state.commit.max(*index),
-            Record::Entry(entry) => self.log.push(entry.id, start, end),
+            Record::Entry(entry) => self.log.push(entry, start, end),
             Record::Truncate { from } => self.log.truncate(*from),
             Record::Install { last, state } => {
                 self.log.reset(*last);
@@ -508,7 +526,12 @@ impl Planner {
             Record::State(state) => self.state.state = *state,
             Record::Lineage(lineage) => self.state.lineage = Some(*lineage),
             Record::Identity(identity) => self.identity = identity.clone(),
-            Record::SegmentHeader(_) | Record::TornTail { .. } => {}
+            Record::SegmentHeader(_) | Record::TornTail { .. } | Record::Chain(_) => {}
+            Record::InstallWithoutChain { .. } => {
+                unreachable!("only earlier releases have written this record")
+            }
+            // This record promises nothing, so its sync needs no proof.
+            Record::Receipts(receipts) => return self.state.receipts.clone_from(receipts),
             Record::Idle => return,
         }
         self.significant = LogPosition { segment: self.tag.segment, offset: end };
@@ -549,6 +572,12 @@ impl Planner {
         }
         if let Some(lineage) = self.state.lineage {
             self.encode(&Record::Lineage(lineage));
+        }
+        if let Some(chain) = self.chain_record() {
+            self.encode(&chain);
+        }
+        if self.state.receipts != Receipts::default() {
+            self.encode(&Record::Receipts(self.state.receipts.clone()));
         }
         let needed = self.offset() + record;
         let length = match self.spares.pop_front() {
@@ -623,5 +652,16 @@ impl Planner {
         );
         let capacity = self.log.segments.back().map_or(0, |segment| segment.length);
         assert!(self.start <= capacity, "{} bytes in {} of {capacity}", self.start, self.tag.segment);
+    }
+}
+
+/// All entries, committed or not. Marks are known from the entry before the first one in the segments.
+impl History for Planner {
+    fn end(&self) -> LogId {
+        self.log.end()
+    }
+
+    fn mark(&self, index: LogIndex) -> Option<Mark> {
+        self.log.mark(index)
     }
 }

@@ -8,7 +8,8 @@
 //!            segment u64  seed u64  synced_through: segment u64, offset u64
 //! body       postcard of a `Record`, then zeros to the next boundary; the body's checksum covers them
 //! ```
-//! Version 2 is version 1 with an encrypted `Record`. The length in the header is the encrypted one. The
+//! A record of version 3 is plain, and one of version 4 is encrypted. Versions 1 and 2 are the same, but their logs have no
+//! chains and no receipts. The length in the header is the encrypted one. The
 //! encryption also authenticates the record's offset, and all header fields from the version on. So no record
 //! can be moved to another position.
 //!
@@ -23,8 +24,10 @@ use crc32c::crc32c_append;
 
 /// The newest version that this release reads. It is written if the log is encrypted.
 pub const WAL_VERSION: u8 = ENCRYPTED;
-const PLAIN: u8 = 1;
-const ENCRYPTED: u8 = 2;
+const PLAIN: u8 = 3;
+const ENCRYPTED: u8 = 4;
+const ENCRYPTED_WITHOUT_CHAINS: u8 = 2;
+const PREAMBLE_VERSION: u8 = 1;
 
 /// The unit that a disk writes completely or not at all.
 pub(super) const SECTOR: usize = 512;
@@ -106,7 +109,7 @@ const fn halves(seed: u64) -> (u32, u32) {
 pub(super) fn preamble(tag: SegmentTag, file_bytes: u32) -> Vec<u8> {
     let mut front = Vec::with_capacity(RECORDS_START);
     front.extend_from_slice(&MAGIC);
-    front.extend_from_slice(&[PLAIN, 0, 0, 0]);
+    front.extend_from_slice(&[PREAMBLE_VERSION, 0, 0, 0]);
     front.extend_from_slice(&file_bytes.to_le_bytes());
     front.extend_from_slice(&tag.segment.0.to_le_bytes());
     front.extend_from_slice(&tag.seed.to_le_bytes());
@@ -137,7 +140,7 @@ pub(super) fn read_preamble(segment: SegmentId, bytes: &[u8]) -> Preamble {
         _ => None,
     };
     match copies.iter().find_map(own) {
-        Some((.., version)) if version > PLAIN => Preamble::Newer(version),
+        Some((.., version)) if version > PREAMBLE_VERSION => Preamble::Newer(version),
         Some((tag, file_bytes, _)) => {
             Preamble::Own { tag, file_bytes, is_whole: bytes.starts_with(&preamble(tag, file_bytes)) }
         }
@@ -302,13 +305,13 @@ pub(super) fn read(
     let corrupt = |what: &str| WalDamage::Corrupt { segment, offset, what: what.into() };
     let opened;
     let body = match (header.version, cipher) {
-        (ENCRYPTED, Some(cipher)) => {
+        (ENCRYPTED | ENCRYPTED_WITHOUT_CHAINS, Some(cipher)) => {
             opened = cipher.open(&place(bytes, offset), &body[..length]);
             opened
                 .as_deref()
                 .ok_or_else(|| corrupt("the checksum is correct, but the record cannot be decrypted"))?
         }
-        (ENCRYPTED, None) => return Err(WalDamage::Locked { segment }),
+        (ENCRYPTED | ENCRYPTED_WITHOUT_CHAINS, None) => return Err(WalDamage::Locked { segment }),
         (_, Some(_)) => return Err(corrupt("the record is not encrypted, but the log is")),
         (_, None) => &body[..length],
     };

@@ -24,6 +24,7 @@ use super::record::{
     scan, segment_file_name, written_as,
 };
 use super::{Cipher, Identity, Record, Recovered, SegmentHeader, WalDamage, WalSettings};
+use crate::history::Chain;
 use crate::storage::WalOp;
 use crate::types::entry::Entry;
 use crate::types::{LogId, LogIndex, SegmentId};
@@ -231,7 +232,7 @@ impl Recovery {
             cipher: self.cipher,
             seed: self.seed,
             identity: identity.clone(),
-            state,
+            state: state.clone(),
             log: self.log,
             end: self.content,
             synced_through: self.synced_through,
@@ -350,7 +351,7 @@ impl Recovery {
                 }
             }
         }
-        self.state = HardState { incarnation, term, vote, commit, ..self.state };
+        self.state = HardState { incarnation, term, vote, commit, ..self.state.clone() };
         let segment = self.log.segments.back_mut().expect("the segment being read");
         segment.base = Some(end);
         Ok(())
@@ -369,6 +370,19 @@ impl Recovery {
             Record::Lineage(lineage) => self.state.lineage = Some(lineage),
             Record::State(state) => self.state.state = state,
             Record::Identity(identity) => self.identity = Some(identity),
+            Record::Receipts(receipts) => self.state.receipts = receipts,
+            Record::Chain(chain) if [chain, Chain::default()].contains(&self.log.chain()) => {
+                self.log.set_chain(chain)
+            }
+            Record::Chain(_) => {
+                return Err(corrupt(
+                    position,
+                    "the segment continues other entries than those before it".into(),
+                ));
+            }
+            Record::InstallWithoutChain { last, state } => {
+                return self.on_record(Record::Install { last: last.into(), state }, position, end);
+            }
             Record::Install { last, state } => {
                 if state <= self.state.state {
                     return Err(corrupt(
@@ -390,7 +404,7 @@ impl Recovery {
                 if entry.id.index != previous.index.next() {
                     return Err(corrupt(position, format!("entry {} follows entry {previous}", entry.id)));
                 }
-                self.log.push(entry.id, position.offset, end);
+                self.log.push(&entry, position.offset, end);
                 if entry.id.index > self.applied.max(self.log.base().index) {
                     self.entries.push_back(entry);
                 }

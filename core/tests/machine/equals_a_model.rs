@@ -330,6 +330,7 @@ impl World {
                 Command::Alarm(_)
                 | Command::Publish(_)
                 | Command::ConfirmLog(_)
+                | Command::Superseded(_)
                 | Command::AnnounceLevel(_)
                 | Command::FinalizeUpgrade(_)
                 | Command::V2(_)

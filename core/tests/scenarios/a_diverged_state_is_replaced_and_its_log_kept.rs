@@ -28,8 +28,13 @@ fn a_diverged_state_is_replaced_and_its_log_kept() {
         "n2 must have acknowledged uncommitted entries"
     );
     let configuration = world.consensus(2).configuration().clone();
-    let installable =
-        Installable { last, configuration, time: WallMs(0), state: StateNumber(1), replaces: true };
+    let installable = Installable {
+        last: world.mark(last.index),
+        configuration,
+        time: WallMs(0),
+        state: StateNumber(1),
+        replaces: true,
+    };
     world.clear();
     world.step(2, ConsensusInput::Install(installable));
     let installs = |effect: &ConsensusEffect| match effect {

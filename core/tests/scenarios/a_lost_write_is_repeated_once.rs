@@ -76,7 +76,7 @@ fn a_write_that_a_snapshot_may_contain_is_not_repeated() {
     world.cut(1, 2);
     let request = world.request(2);
     world.settle();
-    let last = world.consensus(1).last();
+    let last = world.mark(world.consensus(1).last().index);
     let configuration = world.configuration();
     let state = Installable { last, configuration, time: WallMs(0), state: StateNumber(1), replaces: false };
     world.step(2, ConsensusInput::Install(state));

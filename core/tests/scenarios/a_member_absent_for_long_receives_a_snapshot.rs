@@ -173,7 +173,7 @@ fn a_snapshot_behind_the_log_is_not_installed() {
         world.settle();
     }
     let configuration = world.consensus(2).configuration().clone();
-    let last = LogId { term: Term(2), index: LogIndex(world.committed(2)) };
+    let last = world.mark(LogIndex(world.committed(2)));
     let install = |last| {
         let installable = quorate_core::consensus::Installable {
             last,
@@ -186,7 +186,7 @@ fn a_snapshot_behind_the_log_is_not_installed() {
     };
     world.clear();
     world.step(2, install(last));
-    world.step(1, install(LogId { term: Term(2), index: LogIndex(1_000) }));
+    world.step(1, install(LogId { term: Term(2), index: LogIndex(1_000) }.into()));
     assert!(installed(&world).is_empty());
     let rejected = world
         .effects

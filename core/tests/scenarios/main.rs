@@ -42,6 +42,7 @@ mod a_snapshot_replaces_an_unreadable_log;
 mod a_sole_member_remembers_the_member_it_added_before_a_crash;
 mod a_vote_is_sent_only_once_it_is_durable;
 mod an_early_first_election_does_not_disturb_the_leader;
+mod an_old_disk_is_revealed_by_its_receipt;
 mod appends_in_flight_are_limited;
 mod entries_in_flight_are_not_sent_again;
 mod entries_of_older_terms_are_not_committed_by_counting;

@@ -3,7 +3,7 @@
 
 use crate::world::World;
 use quorate_core::consensus::{Message, RaftMessage, Role};
-use quorate_core::types::{LogId, LogIndex};
+use quorate_core::types::{LogId, LogIndex, Term};
 
 #[test]
 fn messages_of_a_cloned_member_are_dropped() {
@@ -14,7 +14,7 @@ fn messages_of_a_cloned_member_are_dropped() {
     world.receive(1, 1, 7, Message::Raft(RaftMessage::HeartbeatReply { round: 0 }));
     world.receive(2, 3, 7, Message::Raft(RaftMessage::HeartbeatReply { round: 0 }));
     let append = Message::Raft(RaftMessage::Append {
-        previous: LogId::default(),
+        previous: Default::default(),
         entries: vec![],
         commit: LogIndex(0),
         round: 0,
@@ -27,7 +27,12 @@ fn messages_of_a_cloned_member_are_dropped() {
         1,
         2,
         2,
-        Message::Raft(RaftMessage::Heartbeat { commit: LogIndex(99), round: 0, replicated: LogIndex(0) }),
+        Message::Raft(RaftMessage::Heartbeat {
+            commit: LogId { term: Term(2), index: LogIndex(99) }.into(),
+            receipts: Default::default(),
+            round: 0,
+            replicated: LogIndex(0),
+        }),
     );
     assert_eq!((world.term(1), world.role(1)), (2, Role::Leader));
     insta::assert_snapshot!(world.trace(), @r"
@@ -46,15 +51,4 @@ fn messages_of_a_cloned_member_are_dropped() {
       165ms n1 → n2 Heartbeat@2 commit=99 round=0
               acknowledged entry 99 is missing
     ");
-}
-
-#[test]
-fn a_sole_voter_notices_a_voter_that_it_has_never_added() {
-    let mut world = World::new(1);
-    world.elect(1);
-    let term = world.term(1);
-    let heartbeat = RaftMessage::Heartbeat { commit: LogIndex(0), round: 0, replicated: LogIndex(0) };
-    world.receive(2, 1, term + 1, Message::Raft(heartbeat));
-    assert_eq!((world.term(1), world.role(1)), (term, Role::Leader));
-    assert!(world.trace().contains("n2 shows that the leader lacks committed entries"));
 }

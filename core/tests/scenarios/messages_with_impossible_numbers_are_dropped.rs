@@ -20,7 +20,12 @@ fn is_distrusted(world: &World, by: u64) -> bool {
 fn messages_with_an_impossible_term_are_dropped() {
     let messages = [
         Message::Raft(RaftMessage::HeartbeatReply { round: 0 }),
-        Message::Raft(RaftMessage::Heartbeat { commit: LogIndex(0), round: 0, replicated: LogIndex(0) }),
+        Message::Raft(RaftMessage::Heartbeat {
+            commit: Default::default(),
+            receipts: Default::default(),
+            round: 0,
+            replicated: LogIndex(0),
+        }),
         Message::Raft(RaftMessage::PreVote { end: LogId::default() }),
         Message::Raft(RaftMessage::PreVoteReply { granted: false }),
         Message::Raft(RaftMessage::PreVoteReply { granted: true }),
@@ -65,16 +70,32 @@ fn a_term_far_ahead_is_adopted() {
 fn messages_with_an_impossible_index_are_dropped() {
     let entries = vec![Entry { id: END, payload: Payload::Empty }];
     let from_leader = [
-        Message::Raft(RaftMessage::Append { previous: END, entries, commit: LogIndex(4), round: 0 }),
-        Message::Raft(RaftMessage::Append { previous: END, entries: vec![], commit: LogIndex(4), round: 0 }),
+        Message::Raft(RaftMessage::Append { previous: END.into(), entries, commit: LogIndex(4), round: 0 }),
         Message::Raft(RaftMessage::Append {
-            previous: LogId::default(),
+            previous: END.into(),
+            entries: vec![],
+            commit: LogIndex(4),
+            round: 0,
+        }),
+        Message::Raft(RaftMessage::Append {
+            previous: Default::default(),
             entries: vec![],
             commit: END.index,
             round: 0,
         }),
-        Message::Raft(RaftMessage::Heartbeat { commit: END.index, round: 0, replicated: LogIndex(0) }),
-        Message::Raft(RaftMessage::Heartbeat { commit: LogIndex(4), round: 0, replicated: END.index }),
+        Message::Receipt(END.into()),
+        Message::Raft(RaftMessage::Heartbeat {
+            commit: END.into(),
+            receipts: Default::default(),
+            round: 0,
+            replicated: LogIndex(0),
+        }),
+        Message::Raft(RaftMessage::Heartbeat {
+            commit: quorate_core::history::Mark { index: LogIndex(4), ..Default::default() },
+            receipts: Default::default(),
+            round: 0,
+            replicated: END.index,
+        }),
     ];
     for message in from_leader {
         let mut world = World::new(3);

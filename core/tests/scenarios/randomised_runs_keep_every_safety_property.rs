@@ -112,7 +112,9 @@ fn run(seed: u64, tally: &mut Tally) {
                     "seed {seed}: n{id} rejected {request} with {error:?}, yet it is committed"
                 );
             }
-            ConsensusEffect::OutdatedLeader { .. } => panic!("seed {seed}: n{id} distrusts a correct leader"),
+            ConsensusEffect::OutdatedLeader { .. } | ConsensusEffect::WentBack { .. } => {
+                panic!("seed {seed}: n{id} distrusts a correct leader")
+            }
             ConsensusEffect::LostEntries(entry) => panic!("a correct member reports the loss of {entry}"),
             ConsensusEffect::InvalidMessage { peer, reason } => {
                 panic!("seed {seed}: n{id} distrusts n{peer}: {reason}")

@@ -1,7 +1,7 @@
 //! Syncs that take longer than an election timeout on all members delay an election, but neither cancel nor cause one.
 
 use crate::world::{ELECTION_TIMEOUT, HEARTBEAT, Options, World};
-use quorate_core::consensus::{ConsensusInput, Role};
+use quorate_core::consensus::{ConsensusEffect, ConsensusInput, Role};
 use quorate_core::types::MemberId;
 
 /// Worlds that member 1 leads, with syncs of 0.4 to 2 election timeouts.
@@ -33,6 +33,22 @@ fn a_dead_leader_is_replaced_in_one_term() {
             let leader = (dead + 1..=members).find(|id| world.role(*id) == Role::Leader);
             assert_eq!(leader.map(|id| world.term(id)), Some(term + 1), "{members}, {:?}", world.fsync);
         }
+    }
+}
+
+#[test]
+fn a_member_that_grants_a_pre_vote_waits_for_the_vote_of_its_rival() {
+    for mut world in slow_worlds(5, true) {
+        write_for(&mut world, 50);
+        world.run(10 * ELECTION_TIMEOUT);
+        world.crash(1);
+        world.clear();
+        world.run(20 * ELECTION_TIMEOUT);
+        let is_candidacy = |effect: &ConsensusEffect| {
+            matches!(effect, ConsensusEffect::RoleChanged { role: Role::Candidate, .. })
+        };
+        let candidates = world.effects.iter().filter(|(_, effect)| is_candidacy(effect)).count();
+        assert_eq!(candidates, 1, "{:?}", world.fsync);
     }
 }
 

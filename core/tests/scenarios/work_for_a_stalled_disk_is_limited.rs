@@ -37,7 +37,7 @@ fn messages_waiting_for_a_stalled_disk_are_limited() {
     world.elect(1);
     world.stall_disk(2);
     world.clear();
-    let last = LogId { term: Term(2), index: LogIndex(4) };
+    let last = world.mark(LogIndex(4));
     let entries = vec![Entry { id: LogId { term: Term(2), index: LogIndex(5) }, payload: Payload::Empty }];
     for round in 0..MESSAGES_MAX as u64 + 100 {
         let append = Message::Raft(RaftMessage::Append {

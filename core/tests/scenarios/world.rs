@@ -13,6 +13,7 @@ use quorate_core::consensus::{
     ConsensusEffect, ConsensusInput, MemberHistory, MembershipChange, Proposal, Reconfiguration, ToStateHalf,
     Waiter, WalWork,
 };
+use quorate_core::history::Mark;
 use quorate_core::storage::WalOp;
 use quorate_core::types::{
     ClusterId, Incarnation, LocalRequestId, LogId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId,
@@ -247,7 +248,7 @@ impl World {
             priority: self.options.priorities.get(id as usize - 1).copied().unwrap_or(1),
             seed: rng_seed,
             // Consecutive terms keep the traces readable.
-            limits: Limits { skipped_terms_max: 0, ..self.options.limits },
+            limits: self.options.limits,
         };
         let synced = member.synced;
         if synced > LogIndex(0) {
@@ -537,6 +538,17 @@ impl World {
         self.start(id);
     }
 
+    pub fn copy_log(&self, id: u64) -> BTreeMap<SegmentId, Vec<u8>> {
+        self.members[&id].segments.clone()
+    }
+
+    /// Restarts a member on a copy of its log. Its state must never have been synced.
+    pub fn roll_back(&mut self, id: u64, copy: BTreeMap<SegmentId, Vec<u8>>) {
+        self.crash(id);
+        self.members.get_mut(&id).unwrap().segments = copy;
+        self.restart(id);
+    }
+
     /// Flips a bit in the oldest segment of the member's log.
     pub fn rot_log(&mut self, id: u64, at: usize) {
         let segment = self.members.get_mut(&id).unwrap().segments.values_mut().next().unwrap();
@@ -558,6 +570,19 @@ impl World {
 
     pub fn consensus_mut(&mut self, id: u64) -> &mut Consensus {
         self.members.get_mut(&id).unwrap().consensus.as_mut().expect("the member is down")
+    }
+
+    /// The mark of an entry, at the first running member that has it.
+    pub fn mark(&self, index: LogIndex) -> Mark {
+        let running = self.members.values().filter_map(|member| member.consensus.as_ref());
+        let applied = || {
+            self.history
+                .get(..index.0 as usize)
+                .map(|entries| entries.iter().fold(Mark::default(), Mark::then))
+        };
+        applied()
+            .or_else(|| running.into_iter().find_map(|consensus| consensus.mark(index)))
+            .expect("a known entry")
     }
 
     pub fn is_up(&self, id: u64) -> bool {
@@ -693,6 +718,7 @@ impl World {
             | ConsensusEffect::GivingUp(_)
             | ConsensusEffect::LogDamaged { .. }
             | ConsensusEffect::LostEntries(_)
+            | ConsensusEffect::WentBack { .. }
             | ConsensusEffect::OutdatedLeader { .. }
             | ConsensusEffect::InvalidMessage { .. } => {}
         }
@@ -763,7 +789,7 @@ impl World {
                     self.step(
                         to,
                         ConsensusInput::Install(Installable {
-                            last,
+                            last: self.mark(last.index),
                             configuration,
                             time: WallMs(0),
                             state: states,

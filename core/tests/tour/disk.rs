@@ -79,7 +79,7 @@ fn a_full_follower_drops_large_puts_but_no_deletes() {
             vec![Entry { id, payload: Payload::Command { request, command: encode_command(command) } }];
         let previous = member.half.consensus().last();
         member.receive(Message::Raft(RaftMessage::Append {
-            previous,
+            previous: previous.into(),
             entries,
             commit: LogIndex(0),
             round: 0,

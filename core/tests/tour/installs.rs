@@ -245,7 +245,7 @@ fn sender() -> State {
 }
 
 fn install(receiver: &mut State) {
-    let last = receiver.installable.take().expect("a complete snapshot").last;
+    let last = receiver.installable.take().expect("a complete snapshot").last.id();
     receiver.on_log(ToStateHalf::Durable { log: LogIndex(1), write: WriteNumber(2) });
     receiver.on_log(ToStateHalf::Install { last, write: WriteNumber(3) });
     receiver.on_log(ToStateHalf::Durable { log: last.index, write: WriteNumber(3) });
@@ -263,7 +263,7 @@ fn requests_pending_at_a_state_switch_get_one_reply() {
     receiver.read(101, 12);
     exchange(&mut sender, &mut receiver, |_| false);
     assert!(receiver.chunks_received() > 3, "{} chunks", receiver.chunks_received());
-    let last = receiver.installable.as_ref().expect("a complete snapshot").last;
+    let last = receiver.installable.as_ref().expect("a complete snapshot").last.id();
     assert_eq!(last, LogId { term: Term(2), index: LogIndex(10) });
     receiver.on_log(ToStateHalf::Durable { log: LogIndex(1), write: WriteNumber(2) });
     receiver.on_log(ToStateHalf::Install { last, write: WriteNumber(3) });

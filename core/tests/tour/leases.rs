@@ -247,7 +247,12 @@ fn keepalives_at_a_deposed_leader_are_retried() {
     member.receive(Message::Lease(LeaseMessage::Request(vec![(theirs(1), LeaseCall::KeepAlive(LEASE))])));
     let local_id = member.request(keep_alive(), None);
     member.take_effects();
-    let heartbeat = RaftMessage::Heartbeat { commit: LogIndex(0), round: 0, replicated: LogIndex(0) };
+    let heartbeat = RaftMessage::Heartbeat {
+        commit: Default::default(),
+        receipts: Default::default(),
+        round: 0,
+        replicated: LogIndex(0),
+    };
     let term = Term(3);
     member.step(LogInput::Peer(Envelope {
         from: MemberId(2),

@@ -105,7 +105,12 @@ impl Member {
     }
 
     pub(crate) fn receive_heartbeat(&mut self) {
-        let heartbeat = RaftMessage::Heartbeat { commit: LogIndex(0), round: 0, replicated: LogIndex(0) };
+        let heartbeat = RaftMessage::Heartbeat {
+            commit: Default::default(),
+            receipts: Default::default(),
+            round: 0,
+            replicated: LogIndex(0),
+        };
         self.receive(Message::Raft(heartbeat));
     }
 
@@ -212,7 +217,7 @@ fn a_member_is_fresh_until_an_entry_from_a_leader_is_durable() {
     let previous = member.half.consensus().last();
     let entry = Entry { id: LogId { term: Term(2), index: previous.index.next() }, payload: Payload::Empty };
     member.receive(Message::Raft(RaftMessage::Append {
-        previous,
+        previous: previous.into(),
         entries: vec![entry],
         commit: LogIndex(0),
         round: 0,

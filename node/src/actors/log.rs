@@ -57,6 +57,7 @@ pub(crate) struct LogActor {
     effects: Vec<LogEffect>,
     timer: Timer,
     invalid_messages: u64,
+    fork_signs: u64,
     /// The newest term for which a leader has handed over, as far as this member knows.
     handover: Option<Term>,
 }
@@ -72,7 +73,14 @@ impl LogActor {
         Self::start_in_arbiter(&thread.handle(), |ctx| {
             ctx.add_stream(log_batches(own, inbox));
             parts.shared.purge.send_replace(Some(ctx.address().recipient()));
-            Self { parts, effects: Vec::new(), timer: Timer::default(), invalid_messages: 0, handover: None }
+            Self {
+                parts,
+                effects: Vec::new(),
+                timer: Timer::default(),
+                invalid_messages: 0,
+                fork_signs: 0,
+                handover: None,
+            }
         })
     }
 
@@ -159,6 +167,12 @@ impl LogActor {
                         target: "quorate", remote_peer_id = %peer, reason, count = self.invalid_messages,
                         "dropped an invalid message of a peer"
                     );
+                }
+            }
+            MemberEvent::Forked(fork) => {
+                self.fork_signs += 1;
+                if self.fork_signs.is_power_of_two() {
+                    tracing::error!(target: "quorate", count = self.fork_signs, "{fork}");
                 }
             }
             MemberEvent::NoLongerFresh => self.parts.fresh.store(false, Ordering::Relaxed),

@@ -2,7 +2,10 @@
 //! member.
 
 use crate::{limits::byte_budget::ByteBudget, net::transport::PeerEvent, storage::state::FjallReader};
-use quorate_core::member::{INPUTS_PER_FLUSH, LogInput, StateInput};
+use quorate_core::{
+    history::Holder,
+    member::{INPUTS_PER_FLUSH, LogInput, StateInput},
+};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 /// Maximum number of queued inputs from clients and peers. Above this, senders wait.
@@ -32,7 +35,7 @@ impl PeerInbox {
             PeerEvent::Banned(reason) => LogInput::Banned(reason),
             PeerEvent::Removed => LogInput::Removed,
             PeerEvent::Dismissed(dismissal) => LogInput::Dismissed(dismissal),
-            PeerEvent::Superseded => LogInput::Superseded,
+            PeerEvent::Superseded(member) => LogInput::Superseded(Holder::Member(member)),
         };
         // If the log half has ended, the process is ending.
         let _ = self.inbox.send(Inbound { input, _share: Some(share) }).await;

@@ -96,6 +96,14 @@ impl StateActor {
                 if !std::ptr::eq(before.attributes(), view.attributes()) {
                     MEMBER_NAMES.learn(view.members().into_iter().map(|member| (member.id, member.name)));
                 }
+                if let Some(loss) = view.loss().filter(|loss| Some(*loss) != before.loss()) {
+                    tracing::error!(
+                        target: "quorate",
+                        "this cluster has gone back in time, so the alarm CORRUPT stops all writes: {}. Keep the data \
+                         of all members, and run `quorate status`",
+                        loss.describe(|member| member)
+                    );
+                }
                 self.parts.observations.published(&before, &view);
                 drop(before);
                 self.parts.shared.publish(view);

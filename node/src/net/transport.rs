@@ -34,7 +34,7 @@ use limits::{HELLO_BYTES, SILENCES_MAX};
 pub use peer_tls::PeerTls;
 use peers::Peers;
 use quorate_core::{
-    cluster::admission::{Addresses, Admission, AdmissionError, Dismissal, OwnLog, Roster},
+    cluster::admission::{Addresses, Admission, AdmissionError, Dismissal, Roster},
     cluster::auto_join::{Application, JoinReply},
     cluster::start::Presence,
     consensus::{Configuration, Envelope},
@@ -71,7 +71,7 @@ pub enum PeerEvent {
     /// A peer has evidence that this process must stop.
     Dismissed(Dismissal),
     /// The cluster that this one has replaced still runs.
-    Superseded,
+    Superseded(MemberId),
 }
 
 /// Receives events. While the future is pending, nothing more is read from that peer.
@@ -101,8 +101,6 @@ pub(crate) struct PeerSettings {
     pub process: u64,
     /// Whether this data directory has no entries from a leader yet.
     pub fresh: Arc<AtomicBool>,
-    /// The part of its log that this process can prove.
-    pub own_log: Arc<Mutex<OwnLog>>,
     /// Time between two pings on a connection.
     pub ping_interval: Duration,
     /// The unit of timeouts on connections: the election timeout.
@@ -213,7 +211,11 @@ impl Transport {
 
     /// Writes the last frame of a connection.
     async fn close_with(&self, stream: &mut Stream, frame: impl Serialize) -> io::Result<()> {
-        frame::write_all(stream, &codec::encoded(PROTOCOL, &frame), self.stall()).await?;
+        self.close_with_bytes(stream, &codec::encoded(PROTOCOL, &frame)).await
+    }
+
+    async fn close_with_bytes(&self, stream: &mut Stream, frame: &[u8]) -> io::Result<()> {
+        frame::write_all(stream, frame, self.stall()).await?;
         // The other side may have read the frame and closed the connection already.
         let _ = stream.shutdown().await;
         Ok(())
@@ -247,7 +249,7 @@ impl Transport {
             process: settings.process,
             token: settings.token,
             fresh: settings.fresh.load(Ordering::Relaxed),
-            log_end: settings.own_log.lock().unwrap_or_else(PoisonError::into_inner).proven(),
+            restored: roster.lineage.restore(),
             lineage: roster.lineage.id,
             is_imported: roster.is_imported,
             has_leader: (settings.has_leader)(),

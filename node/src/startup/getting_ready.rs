@@ -1,6 +1,6 @@
 //! Carries out the tasks of [`Readiness`], between the start of the actors and the first client.
 
-use super::{applicant, first_users, force, inquiry, new_lineage, own_backup::BackupMetrics, peers};
+use super::{applicant, first_users, force, inquiry, new_lineage, own_backup::BackupMetrics};
 use crate::{
     actors::{MemberHandle, Shared},
     clock::Clock,
@@ -11,10 +11,7 @@ use crate::{
 use anyhow::Result;
 use quorate_config::Config;
 use quorate_core::{
-    cluster::{
-        admission::OwnLog,
-        start::{Readiness, Task},
-    },
+    cluster::start::{Readiness, Task},
     command::Command,
     types::timeline::Timeline,
 };
@@ -24,7 +21,7 @@ use quorate_web::{
 };
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -45,7 +42,6 @@ pub(super) struct GettingReady<'a> {
     pub server: &'a ServerContext,
     pub peer_tls: &'a PeerTls,
     pub fresh: &'a AtomicBool,
-    pub own_log: &'a Arc<Mutex<OwnLog>>,
     pub backup: &'a BackupMetrics,
     /// Other members ask for it, too.
     pub readiness: &'a Mutex<Readiness>,
@@ -73,7 +69,7 @@ impl GettingReady<'_> {
                     }
                     Ok(())
                 }
-                Task::ConfirmLog => {
+                Task::Announced => {
                     self.on_announced()?;
                     Ok(())
                 }
@@ -169,7 +165,6 @@ impl GettingReady<'_> {
         self.backup.note_lineage(self.backend.current().lineage());
         force::spend(self.config, self.directory)?;
         self.server.observations().mark_current();
-        actix_rt::spawn(peers::confirm_log(self.backend.clone(), Arc::clone(self.own_log)));
         Ok(())
     }
 

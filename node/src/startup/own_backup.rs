@@ -24,8 +24,9 @@ use quorate_client::transport::Backoff;
 use quorate_config::{Config, bucket_limits::MARGIN_BYTES, memory::is_group_nearly_full};
 use quorate_core::{
     cluster::lineage::Lineage,
-    command::{Alarm, AlarmChange, AlarmKind, Command as Proposal},
-    types::{MemberId, timeline::Timeline},
+    command::{Command as Proposal, Superseded},
+    history::Holder,
+    types::timeline::Timeline,
 };
 use quorate_web::{
     BackupHealth, Observations,
@@ -263,14 +264,13 @@ impl Supervisor {
     }
 
     async fn raise_alarm(&self, to: &str) {
-        let alarm = Alarm { member: MemberId(0), kind: AlarmKind::Superseded };
         tracing::error!(
             target: "quorate", to,
             "the backup has newer data than this cluster, so the alarm CORRUPT stops all writes. Stop all members, \
              move their --data-dir and --wal-dir away, and start them with --restore-from and \
              --initial-cluster-state=new. To keep this data instead, choose a new --backup-to and run `quorate alarm disarm`"
         );
-        let raise = Proposal::Alarm(AlarmChange { alarm, active: true });
+        let raise = Proposal::Superseded(Superseded { holder: Holder::Backup, history: None });
         // After a failure, the next child finds the same proof.
         let _ = self.backend.propose(raise, Context::internal(None), &mut Timeline::default()).await;
     }

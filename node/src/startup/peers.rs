@@ -2,8 +2,7 @@
 
 use super::sponsor::answer_applications;
 use crate::{
-    actors::{MemberHandle, PeerInbox},
-    clock::Clock,
+    actors::PeerInbox,
     net::{
         listen::{Bound, Endpoint, WorkerContext},
         transport::{PeerEvent, PeerSettings, PeerTls, Transport, ask},
@@ -15,12 +14,12 @@ use anyhow::{Context as _, Result};
 use quorate_config::{Config, memory::PEER_INBOX};
 use quorate_core::{
     cluster::{
-        admission::{Announced, OwnLog, Roster},
+        admission::{Announced, Roster},
         auto_join::token_checksum,
         joining::CONFIRM_TIMEOUT,
         start::{Presence, Readiness},
     },
-    types::timeline::Timeline,
+    types::{Term, timeline::Timeline},
 };
 use quorate_web::{
     AskMember, answer_member,
@@ -29,19 +28,15 @@ use quorate_web::{
 };
 use std::{
     sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
-    time::{Duration, Instant},
+    time::Instant,
 };
-use tokio::time::sleep;
 
-/// Pause between two checks whether a confirmation is due.
-const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
-
-/// `announced`: announcements in the log that this process found.
+/// `announced`: announcements in the log that this process found. `begun`: the last term in that log.
 pub(super) fn settings(
     config: &Config,
     context: &WorkerContext,
     fresh: &Arc<AtomicBool>,
-    own_log: &Arc<Mutex<OwnLog>>,
+    begun: Term,
     readiness: &Arc<Mutex<Readiness>>,
     announced: Announced,
     tls: PeerTls,
@@ -56,7 +51,6 @@ pub(super) fn settings(
         process: u64::from_le_bytes(crate::random()),
         token: config.auto_join.then(|| token_checksum(&config.initial_cluster_token)),
         fresh: Arc::clone(fresh),
-        own_log: Arc::clone(own_log),
         ping_interval: config.election_timeout / 4,
         version_page: context.server_context.options().versions.page(),
         silence: config.election_timeout,
@@ -96,10 +90,7 @@ pub(super) fn settings(
             let server = context.server_context.clone();
             move |question| Box::pin(answer_member(backend.clone(), server.clone(), question))
         }),
-        sponsor: {
-            let begun = own_log.lock().unwrap_or_else(PoisonError::into_inner).begun().term;
-            answer_applications(config, context, announced.lineage, tls.clone(), begun)
-        },
+        sponsor: answer_applications(config, context, announced.lineage, tls.clone(), begun),
         observations: context.server_context.observations().clone(),
         newest_roster: Arc::new(move || {
             let backend = backend.clone();
@@ -131,27 +122,6 @@ pub(super) fn ask_member(transport: Transport) -> AskMember {
         let urls = Url::list(urls);
         Box::pin(async move { ask(&transport, &urls?, question).await })
     })
-}
-
-/// Whenever a confirmation is due, proposes a command which records that this member's log is durable up to a
-/// certain entry. A failed attempt is retried.
-pub(super) async fn confirm_log(backend: MemberHandle, own_log: Arc<Mutex<OwnLog>>) {
-    loop {
-        sleep(CONFIRM_PAUSE).await;
-        let view = backend.current();
-        let durable = backend.status().raft.durable;
-        let now = Clock.now().monotonic;
-        let due = own_log.lock().unwrap_or_else(PoisonError::into_inner).confirm(&view, durable, now);
-        if let Some(command) = due {
-            match backend.propose(command, Context::internal(None), &mut Timeline::default()).await {
-                Ok(_) => tracing::debug!(target: "quorate", "confirmed the end of the log of this member"),
-                Err(rejection) => tracing::debug!(
-                    target: "quorate", error = ?rejection,
-                    "cannot confirm the end of the log of this member yet; trying again"
-                ),
-            }
-        }
-    }
 }
 
 /// Accepts connections of peers on the thread of `arbiter`.

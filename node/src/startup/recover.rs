@@ -31,10 +31,11 @@ use quorate_core::{
         start::{self, Breakage, Data, LogFound, MemberData, Place, Start, StartError, StateFound},
     },
     consensus::Configuration,
+    history::Mark,
     kv::mvcc::CleaningLimits,
     machine::{Machine, MachineLimits, MachineSettings, check_last_row, stored_applied, stored_revision},
     storage::ReadFailed,
-    types::{Incarnation, LineageId, LogId, LogIndex, MemberId, SegmentId, StateNumber},
+    types::{Incarnation, LineageId, LogIndex, MemberId, SegmentId, StateNumber},
     wal::{
         Cipher, Identity, Planner, RECORDS_START, Recovered, WalDamage, WalSettings, bootstrap_entries,
         is_blank, segment_file_name,
@@ -462,7 +463,7 @@ pub struct Stored {
     /// The state directory that is in use.
     pub store: StateStore,
     /// The last entry whose changes are stored. `None` if the store is empty.
-    pub applied: Option<LogId>,
+    pub applied: Option<Mark>,
     /// Has the files of `store`, if the real ones must stay as they are.
     copy: Option<TempDir>,
 }

@@ -43,10 +43,7 @@ use prometheus_client::{
 };
 use quorate_config::{Config, FeatureGates};
 use quorate_core::{
-    cluster::{
-        admission::OwnLog,
-        start::{self, Duties, Task},
-    },
+    cluster::start::{self, Duties, Task},
     command::MemberAttributes,
     member::{self, Body, LogInput, StateInput},
 };
@@ -111,7 +108,7 @@ pub(super) async fn serve(
     let mut server = None;
     let announce = async {
         let before = |task: &Task| match task {
-            Task::ConfirmLog => may_rejoin = false,
+            Task::Announced => may_rejoin = false,
             // The vote may have to wait for the next member, which an operator starts only after this one.
             Task::Graduate => member.service_manager.notify("READY=1"),
             Task::CheckBackup => drop(open.send_replace(true)),
@@ -179,8 +176,6 @@ struct RunningMember {
     log_actor: Addr<LogActor>,
     /// See [`crate::net::transport::PeerSettings::fresh`].
     fresh: Arc<AtomicBool>,
-    /// See [`crate::net::transport::PeerSettings::own_log`].
-    own_log: Arc<Mutex<OwnLog>>,
     audit: Option<AuditFile>,
     backup_metrics: BackupMetrics,
     spans: Option<Spans>,
@@ -261,8 +256,7 @@ impl RunningMember {
         let context = settings::worker_context(&config, Arc::clone(&shared), inbox, server_context, stopped);
 
         let fresh = Arc::new(AtomicBool::new(log.holds_only_bootstrap()));
-        let own_log =
-            Arc::new(Mutex::new(OwnLog::new(identity.member, log.planner.end(), Clock.now().monotonic)));
+        let begun = log.planner.end().term;
         let client_urls = config.advertise_client_urls.iter().map(ToString::to_string).collect();
         let attributes = MemberAttributes { member: identity.member, name: config.name.clone(), client_urls };
         let duties = Duties {
@@ -272,7 +266,7 @@ impl RunningMember {
         };
         let readiness = Arc::new(Mutex::new(start::Readiness::new(attributes, duties)));
         let peers =
-            peers::settings(&config, &context, &fresh, &own_log, &readiness, announced, tls.peers.clone());
+            peers::settings(&config, &context, &fresh, begun, &readiness, announced, tls.peers.clone());
         let transport = Transport::new(peers);
         context.server_context.reach_members(peers::ask_member(transport.clone()));
         let (log_half, state_half) = member::open(
@@ -322,7 +316,6 @@ impl RunningMember {
             log_thread,
             log_actor,
             fresh,
-            own_log,
             audit,
             backup_metrics,
             spans,
@@ -367,7 +360,6 @@ impl RunningMember {
             server: &self.context.server_context,
             peer_tls: &self.peer_tls,
             fresh: &self.fresh,
-            own_log: &self.own_log,
             backup: &self.backup_metrics,
             readiness: &self.readiness,
         }

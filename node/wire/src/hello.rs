@@ -4,8 +4,8 @@
 //!
 //! This format is frozen, because members of two releases connect during an upgrade. A new release appends
 //! fields to [`Hello`] and variants to [`HelloReply`], and accepts messages without them. An old release
-//! ignores unknown fields at the end. A frame with a newer protocol version is rejected with a reply of
-//! version 1, which every release can read.
+//! ignores unknown fields at the end. A frame with another protocol version is rejected with a reply that
+//! its sender can read: see [`rejection_of_version`].
 
 pub use quorate_core::cluster::admission::{Channel, PeerIdentity};
 use quorate_core::{
@@ -23,7 +23,10 @@ pub const QUESTION: &[u8; 8] = b"QUORATE=";
 /// The first bytes before a [`JoinRequest`]. The response is a [`quorate_core::cluster::auto_join::JoinReply`].
 pub const JOIN: &[u8; 8] = b"QUORATE+";
 /// The version of the frames on a peer connection.
-pub const PROTOCOL: u8 = 1;
+pub const PROTOCOL: u8 = 2;
+/// The error of both sides if one of them has version 1.
+pub const MIXED_WITH_FIRST_CANDIDATE: &str = "a member of 0.1.0-rc.1 cannot form a cluster with one of a later release: \
+    save a snapshot, stop all members, and start them all with the new program";
 
 /// The first frame of a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -88,6 +91,21 @@ impl Hello {
             AdmissionError::OtherCluster { member, ours, theirs }.to_string()
         }))
     }
+}
+
+/// The response to a first frame of another protocol version. Later releases read the versions of earlier ones, and
+/// [`HelloReply::Rejected`] is equal in all.
+#[must_use]
+pub fn rejection_of_version(found: u8) -> (String, bytes::Bytes) {
+    let release = env!("CARGO_PKG_VERSION");
+    let reason = if found < PROTOCOL {
+        MIXED_WITH_FIRST_CANDIDATE.to_owned()
+    } else {
+        let error = codec::FrameError::Version { found, newest: PROTOCOL };
+        format!("release {release} cannot read the first message of this connection: {error}")
+    };
+    let reply = codec::encoded(found.min(PROTOCOL), &HelloReply::Rejected(reason.clone()));
+    (reason, reply)
 }
 
 /// Checks that the expected member has accepted a hello.
@@ -193,7 +211,7 @@ mod tests {
     use quorate_core::{
         cluster::admission::{ClusterMember, ClusterMembers},
         cluster::auto_join::JoinReply,
-        types::{Incarnation, LineageId, LogId, LogIndex, Term},
+        types::{Incarnation, LineageId},
     };
 
     fn identity() -> PeerIdentity {
@@ -204,7 +222,7 @@ mod tests {
             incarnation: Incarnation(3),
             process: 0xbbcc,
             fresh: true,
-            log_end: LogId { term: Term(2), index: LogIndex(300) },
+            restored: None,
             lineage: Some(LineageId(0x7f)),
             is_imported: false,
             has_leader: true,

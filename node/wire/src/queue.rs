@@ -141,7 +141,8 @@ mod tests {
             to: MemberId(2),
             term: Term(1),
             message: Message::Raft(RaftMessage::Heartbeat {
-                commit: LogIndex(0),
+                commit: Default::default(),
+                receipts: Default::default(),
                 replicated: LogIndex(0),
                 round,
             }),

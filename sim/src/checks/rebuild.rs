@@ -60,7 +60,7 @@ impl RebuildChecks {
         if self.due <= cluster.now {
             self.due = cluster.now + RETRY_PAUSE;
             let store = host.store.reader();
-            if stored_applied(&store).ok().flatten() == Some(running.applied()) && !store.has_rot() {
+            if stored_applied(&store).ok().flatten() == Some(running.outline().end.mark) && !store.has_rot() {
                 self.due = cluster.now + PAUSE;
                 let feature_level = FeatureLevel(u32::MAX);
                 let limits = MachineLimits { checked_bytes: 0, feature_level, ..cluster.parameters.machine };
@@ -80,11 +80,7 @@ impl RebuildChecks {
         let both = [running, &*rebuilt];
         let [ours, theirs] = both.map(Counters::of);
         ensure!(ours == theirs, "has other counters than a restart would give: {}", ours.difference(&theirs));
-        same(
-            "members",
-            both,
-            both.map(|of| (of.members(), of.configuration(), of.removed(), of.confirmed_logs())),
-        )?;
+        same("members", both, both.map(|of| (of.members(), of.configuration(), of.removed(), of.outline())))?;
         same("alarms and feature levels", both, both.map(|of| (of.alarms(), of.feature_levels())))?;
         same("leases", both, both.map(|of| of.leases().collect::<Vec<_>>()))?;
         same("users", both, both.map(|of| of.auth().users().collect::<Vec<_>>()))?;

@@ -86,7 +86,7 @@ shared_classes! {
     Wipe: "the other members rejected it",
     Shortage: "a member refused to start and kept its data",
     Mislay: "the member refused to start, or asked for another state",
-    OldCopy: "the other members rejected a process on the copy",
+    OldCopy: "a receipt stopped a process on the copy",
     LoseStates: "all members without a state had a longer log than the spared one",
     Ill: "the other members were a healthy majority",
     /// A member missed the last writes and restarted after clients had stopped.

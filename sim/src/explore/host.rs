@@ -9,10 +9,10 @@ use super::scope::Scope;
 use bytes::Bytes;
 use quorate_core::consensus::{
     Configuration, Consensus, ConsensusEffect, ConsensusInput, Entry, Envelope, Limits, MemberHistory,
-    MembershipChange, Payload, Proposal, Reconfiguration, Role, Settings, ToStateHalf, WalWork,
+    MembershipChange, Payload, Proposal, RaftMessage, Reconfiguration, Role, Settings, ToStateHalf, WalWork,
 };
 use quorate_core::storage::WalOp;
-use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, Now, RequestId, WriteNumber};
+use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, Now, RequestId, Term, WriteNumber};
 use quorate_core::wal::{BOOTSTRAP_TERM, Identity, Planner, Recovered, Recovery, WalSettings};
 use quorate_testkit::disk::SimDisk;
 use std::collections::{BTreeMap, VecDeque};
@@ -24,7 +24,7 @@ pub const MEMBERS: usize = 3;
 const FLUSHES_MAX: usize = 100;
 /// Segments are small, because every state of a member includes their bytes.
 const WAL: WalSettings = WalSettings { segment_bytes: 2 << 10, spare_segments: 0 };
-/// The seed of all randomness of the actor and its WAL.
+/// The seed of all randomness of the WAL.
 const SEED: [u8; 32] = [0; 32];
 
 /// Something that happens to a member.
@@ -39,6 +39,10 @@ pub enum Event {
     Sync,
     /// All pending writes are lost, and the member restarts.
     Crash,
+    /// Copies the disk. Only the start of a scope has this event.
+    Copy,
+    /// The member restarts on that copy.
+    Rollback,
 }
 
 /// A membership change, with the id of a member.
@@ -83,6 +87,7 @@ pub struct Host {
     scope: Scope,
     /// A write reaches the disk as a whole, at the moment of its sync.
     disk: SimDisk,
+    copy: SimDisk,
     process: Process,
     history: History,
 }
@@ -94,6 +99,8 @@ struct Process {
     /// Writes that are not durable, oldest first.
     pending: VecDeque<(WriteNumber, Vec<WalOp>)>,
     last_request: RequestId,
+    /// The member has found that it is an old copy.
+    has_ended: bool,
 }
 
 impl Host {
@@ -104,13 +111,23 @@ impl Host {
             id: LogId { term: BOOTSTRAP_TERM, index: LogIndex(1) },
             payload: Payload::Configuration { request: None, configuration: founders(scope) },
         };
-        let process = Process::new(Planner::bootstrap(identity, vec![entry], WAL, SEED), scope);
-        let mut host = Self { scope, disk: SimDisk::default(), process, history: History::default() };
+        let process = Process::new(Planner::bootstrap(identity, vec![entry], WAL, SEED), scope, 0);
+        let mut host = Self {
+            scope,
+            disk: SimDisk::default(),
+            copy: SimDisk::default(),
+            process,
+            history: History::default(),
+        };
         host.finish(Pace::Synced, &mut Output::default());
+        host.copy = host.disk.clone();
         host
     }
 
     pub fn step(&mut self, event: Event, pace: Pace, messages: &Messages, output: &mut Output) {
+        if self.process.has_ended {
+            return;
+        }
         match event {
             Event::Wake => self.input(ConsensusInput::Wake, output),
             Event::Receive(id) => self.input(ConsensusInput::Receive(messages.get(id).clone()), output),
@@ -125,10 +142,22 @@ impl Host {
             Event::Sync => self.sync(output),
             Event::Crash => {
                 output.note(0, &format_args!("n{} crashes and restarts", self.id()));
-                self.process = Process::new(self.recover(), self.scope);
+                self.process = Process::new(self.recover(), self.scope, self.history.rollbacks);
+            }
+            Event::Copy => self.copy = self.disk.clone(),
+            Event::Rollback => {
+                output.note(0, &format_args!("n{} restarts on an old disk", self.id()));
+                self.disk = self.copy.clone();
+                self.history.rollbacks += 1;
+                self.process = Process::new(self.recover(), self.scope, self.history.rollbacks);
             }
         }
         self.finish(pace, output);
+        if self.leads() && self.scope.has_rollbacks() {
+            let log = self.log();
+            self.history.written.retain(|earlier| !log.starts_with(earlier));
+            self.history.written.push(log);
+        }
     }
 
     pub fn leads(&self) -> bool {
@@ -140,7 +169,12 @@ impl Host {
     }
 
     pub fn facts(&self) -> Facts {
-        Facts { log: self.log(), durable: self.recover().entries, history: self.history.clone() }
+        Facts {
+            log: self.log(),
+            durable: self.recover().entries,
+            receipts: self.process.consensus.receipts().clone(),
+            history: self.history.clone(),
+        }
     }
 
     /// A hash of the whole state. `Debug` is derived for the actor and all its parts, so the text has every
@@ -217,22 +251,44 @@ impl Host {
                 output.note(4, &effect);
             }
             match effect {
-                ConsensusEffect::Send(envelope) => output.sent.push(envelope),
+                ConsensusEffect::Send(envelope) => {
+                    if envelope.message == (RaftMessage::Vote { granted: true }).into() {
+                        self.note_vote(envelope.term, envelope.to);
+                    }
+                    output.sent.push(envelope);
+                }
                 ConsensusEffect::Wal(WalWork::Write { number, ops }) => {
                     self.process.pending.push_back((number, ops));
                 }
                 ConsensusEffect::State(ToStateHalf::Apply { entries, .. }) => self.on_committed(&entries),
                 ConsensusEffect::RoleChanged { term, role: Role::Leader, .. } => {
                     self.history.led.push((term, self.log()));
+                    self.note_vote(term, self.id());
                 }
                 ConsensusEffect::InvalidMessage { .. }
                 | ConsensusEffect::LostEntries(_)
-                | ConsensusEffect::OutdatedLeader { .. } => output.invalid = Some(effect.to_string()),
+                | ConsensusEffect::WentBack { .. }
+                | ConsensusEffect::OutdatedLeader { .. } => {
+                    self.process.has_ended |= matches!(effect, ConsensusEffect::LostEntries(_));
+                    let report = if self.scope.has_rollbacks() {
+                        &mut self.history.complaint
+                    } else {
+                        &mut output.invalid
+                    };
+                    report.get_or_insert(effect.to_string());
+                }
                 ConsensusEffect::Wal(WalWork::Prepare { .. })
                 | ConsensusEffect::RoleChanged { .. }
                 | ConsensusEffect::Reject(..) => {}
                 effect => unreachable!("the exploration has no model for this effect: {effect}"),
             }
+        }
+    }
+
+    fn note_vote(&mut self, term: Term, candidate: MemberId) {
+        if self.scope.has_rollbacks() {
+            let known = self.process.consensus.receipts().newest();
+            self.history.votes.entry((term, candidate)).or_insert(known);
         }
     }
 
@@ -289,7 +345,7 @@ impl Host {
 
 impl Process {
     /// The state store is always empty, so a restarted member applies its whole log again.
-    fn new(recovered: Recovered, scope: Scope) -> Self {
+    fn new(recovered: Recovered, scope: Scope, rollbacks: u8) -> Self {
         let (member, incarnation) = (recovered.identity.member, recovered.incarnation);
         let settings = Settings {
             member,
@@ -301,14 +357,15 @@ impl Process {
             priority: 1,
             strict_reconfig: false,
             learners_max: 1,
-            seed: SEED,
-            limits: Limits { skipped_terms_max: 0, ..Limits::default() },
+            seed: [rollbacks; 32],
+            limits: Limits::default(),
         };
         let (history, applied) = (MemberHistory::default(), LogIndex(0));
         Self {
             consensus: Consensus::new(settings, recovered, founders(scope), history, applied, Now::default()),
             pending: VecDeque::new(),
             last_request: RequestId { member, incarnation, sequence: 0 },
+            has_ended: false,
         }
     }
 }

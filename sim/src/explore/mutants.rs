@@ -17,6 +17,9 @@ const EXPECTED: &[(&str, &str, Checker)] = &[
     ("AckBeforeDurable", "n1=1,slow-syncs=1", CommittedIsDurable),
     ("CountOwnBeforeDurable", "n1=1,slow-syncs=2", CommittedIsDurable),
     ("SkipPreviousTerm", "elected,n2=1,writes=1,heartbeats=1", CommittedIsDurable),
+    ("ElectDespiteReceipt", "old-disks", LeaderCompleteness),
+    ("LeadDespiteReceipt", "old-disks", LeaderCompleteness),
+    ("ReceiptBeforeCommit", "elected,n2=1,writes=1,heartbeats=1", CommittedIsDurable),
     ("TruncateMatchingEntries", "elected,writes=2", CommittedIsDurable),
 ];
 

@@ -1,10 +1,13 @@
 //! The safety properties of Raft (Figure 3), checked in every explored state.
 
 use super::host::MEMBERS;
+use super::old_disks;
 use crate::checks::invariants::is_quorum;
 use crate::engine::checker::Checker;
 use quorate_core::consensus::{Configuration, Entry};
+use quorate_core::history::{Mark, Receipts};
 use quorate_core::types::{MemberId, Term};
+use std::collections::BTreeMap;
 
 /// A broken property, with the facts that contradict it.
 pub type Broken = (Checker, String);
@@ -15,6 +18,7 @@ pub struct Facts {
     pub log: Vec<Entry>,
     /// The log that recovery reads from the disk.
     pub durable: Vec<Entry>,
+    pub receipts: Receipts,
     pub history: History,
 }
 
@@ -24,6 +28,13 @@ pub struct History {
     /// Each term that the member has led, with its log at the election.
     pub led: Vec<(Term, Vec<Entry>)>,
     pub commits: Vec<Commit>,
+    pub rollbacks: u8,
+    /// Only in scopes with rollbacks, as the next two: the logs that the member has had as a leader.
+    pub written: Vec<Vec<Entry>>,
+    /// For each vote, the newest receipt that the member knew.
+    pub votes: BTreeMap<(Term, MemberId), Mark>,
+    /// Its first report of an old disk or an invalid message.
+    pub complaint: Option<String>,
 }
 
 /// An entry that a member has passed to its state machine.
@@ -38,6 +49,11 @@ pub struct Commit {
 }
 
 pub fn check(members: [&Facts; MEMBERS]) -> Result<(), Broken> {
+    old_disks::check(members)?;
+    // Raft assumes that a disk keeps its data.
+    if members.iter().any(|member| member.history.rollbacks > 0) {
+        return Ok(());
+    }
     for (a, first) in (1..).zip(members) {
         committed_is_durable(a, first, members)?;
         for (b, second) in (1..).zip(members) {

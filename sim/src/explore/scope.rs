@@ -3,11 +3,12 @@
 use std::str::FromStr;
 
 /// Scopes with a name.
-pub const NAMED: [(&str, &str); 4] = [
+pub const NAMED: [(&str, &str); 5] = [
     ("small", "elected,n2=1,writes=1,crashes=1,slow-syncs=1"),
     ("elections", "n1=1,n2=1,crashes=1,slow-syncs=1"),
     ("two-changes", "elected,n2=1,changes=2"),
     ("promotion", "elected,learner,n2=1,changes=1,crashes=1,slow-syncs=1"),
+    ("old-disks", "elected,n2=1,writes=1,heartbeats=1,rollbacks=1"),
 ];
 
 /// Something that may happen only a limited number of times on each path.
@@ -23,12 +24,24 @@ pub enum Cost {
     SlowSync,
     /// A step ends without a flush, so that its input shares a flush with the next one.
     Batch,
+    /// A member restarts on the disk that it had at the start of the scope.
+    Rollback,
 }
 
 impl Cost {
     /// In the order of [`Self::position`].
-    const NAMES: [&str; 9] =
-        ["n1", "n2", "n3", "heartbeats", "writes", "changes", "crashes", "slow-syncs", "batches"];
+    const NAMES: [&str; 10] = [
+        "n1",
+        "n2",
+        "n3",
+        "heartbeats",
+        "writes",
+        "changes",
+        "crashes",
+        "slow-syncs",
+        "batches",
+        "rollbacks",
+    ];
 
     const fn position(self) -> usize {
         match self {
@@ -39,6 +52,7 @@ impl Cost {
             Self::Crash => 6,
             Self::SlowSync => 7,
             Self::Batch => 8,
+            Self::Rollback => 9,
         }
     }
 }
@@ -66,6 +80,12 @@ pub struct Scope {
     pub learner: bool,
     pub pre_vote: bool,
     pub budget: Budget,
+}
+
+impl Scope {
+    pub fn has_rollbacks(self) -> bool {
+        self.budget.pay(Some(Cost::Rollback)).is_some()
+    }
 }
 
 impl FromStr for Scope {

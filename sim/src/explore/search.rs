@@ -97,6 +97,9 @@ impl Search {
             let id = network.without(delivered).ids().next().inspect(|id| delivered.insert(*id));
             next = id.map(|id| (self.states.messages.receiver(id), Event::Receive(id)));
         }
+        for member in members.iter_mut().filter(|_| self.scope.has_rollbacks()) {
+            *member = self.states.next(*member, Step::synced(Event::Copy))?.0;
+        }
         Ok(members)
     }
 
@@ -118,6 +121,7 @@ impl Search {
                 events.push((member, Event::Wake, Some(Cost::Timeout(member))));
             }
             events.push((member, Event::Crash, Some(Cost::Crash)));
+            events.push((member, Event::Rollback, Some(Cost::Rollback)));
         }
         events
     }
@@ -132,7 +136,11 @@ impl Search {
             (Pace::Unflushed, Some(Cost::Batch)),
         ];
         // As in production, a restarted member gets no input before its first write is durable.
-        for (pace, cost) in paces.into_iter().take(if event == Event::Crash { 1 } else { paces.len() }) {
+        for (pace, cost) in paces.into_iter().take(if matches!(event, Event::Crash | Event::Rollback) {
+            1
+        } else {
+            paces.len()
+        }) {
             let Some(budget) = budget.pay(cost) else { continue };
             let step = Step { event, pace };
             self.last = Some((from, Move { member, step }));

@@ -29,6 +29,12 @@ fn every_state_of_one_membership_change_is_safe() {
     assert!(search.count() > 1_000, "{} states", search.count());
 }
 
+#[test]
+fn every_state_with_an_old_disk_keeps_the_promises_of_receipts() {
+    let search = explored("old-disks", true);
+    assert!(search.count() > 1_000, "{} states", search.count());
+}
+
 /// In the scopes of `--explore mutants`, other properties break before these two.
 #[test]
 fn different_entries_break_log_matching_and_state_machine_safety() {
@@ -38,8 +44,8 @@ fn different_entries_break_log_matching_and_state_machine_safety() {
     };
     let facts = |log: &[Entry], applied: usize| {
         let commit = |entry: &Entry| Commit { entry: entry.clone(), term: Term(3), quorums: None };
-        let history = History { led: Vec::new(), commits: log[..applied].iter().map(commit).collect() };
-        Facts { log: log.to_vec(), durable: log.to_vec(), history }
+        let history = History { commits: log[..applied].iter().map(commit).collect(), ..History::default() };
+        Facts { log: log.to_vec(), durable: log.to_vec(), receipts: Default::default(), history }
     };
     let broken = |a: Facts, b: Facts| check([&a, &facts(&[], 0), &b]).err().map(|(checker, _)| checker);
     let (first, second) = ([entry(1, 1), entry(3, 2)], [entry(2, 1), entry(3, 2)]);

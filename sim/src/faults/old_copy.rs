@@ -1,6 +1,6 @@
 //! An operator starts a stopped member several times on an old copy of its log, made before the member's last
-//! start. Every member that knows that the real log was longer must reject this process. Then the member
-//! starts again with its right data and must be accepted.
+//! start. The receipt of every member that has seen it acknowledge later entries must stop this process. Then the member
+//! starts again with its right data. The stories of the site let such copies take part in the cluster.
 
 use crate::engine::checker::Checker;
 use crate::engine::clock::MILLISECOND;
@@ -11,10 +11,10 @@ use crate::faults::Fault;
 use crate::faults::inject::{Inject, Script};
 use crate::faults::scene::{Action, Scene};
 use crate::faults::schedule::{Schedule, ScheduledFault};
-use crate::member::connections::Connections;
 use crate::member::event::Event;
-use crate::member::handshake::check_hello;
-use quorate_core::cluster::admission::Dismissal;
+use quorate_core::consensus::{
+    Consensus, ConsensusEffect, ConsensusInput, Envelope, MemberHistory, Message, Settings,
+};
 use quorate_core::types::LogIndex;
 use quorate_core::wal::Recovery;
 use quorate_testkit::disk::SimDisk;
@@ -46,19 +46,25 @@ impl Inject for OldCopy {
         let Self { member, down_ms } = *self;
         let host = &scene.world.members[member];
         let Some(begun) = host.process.as_ref().map(|process| process.connections.begun()) else { return };
-        let is_informed = |other: &usize| {
-            let process = scene.world.members.process(*other);
-            let confirmed = process.view.confirmed_logs().get(&host.id);
-            let is_durable = process.log.status().durable >= process.view.applied().index;
-            *other != member && is_durable && confirmed.is_some_and(|last| *last > begun)
+        let receipt = |other: usize| {
+            let consensus = scene.world.members.process(other).log.consensus();
+            let receipt = consensus.receipts().of(host.id);
+            let (from, term) = (scene.world.members[other].id, consensus.status().term);
+            (other != member && receipt.id() > begun).then_some(Envelope {
+                from,
+                to: host.id,
+                term,
+                message: Message::Receipt(receipt),
+            })
         };
-        let informed: Vec<usize> = scene.world.members.alive().filter(is_informed).collect();
-        let Some(disk) = scene.script::<OldLogs>().0.get(&member).cloned().filter(|_| !informed.is_empty())
+        let receipts: Vec<Envelope> = scene.world.members.alive().filter_map(receipt).collect();
+        let settings = scene.world.members.process(member).log.consensus().settings().clone();
+        let Some(disk) = scene.script::<OldLogs>().0.get(&member).cloned().filter(|_| !receipts.is_empty())
         else {
             return;
         };
         scene.kill(member, down_ms * MILLISECOND);
-        let copy = LogCopy { member, pause_ms: down_ms / (STARTS + 1), disk, starts: 0, informed };
+        let copy = LogCopy { member, pause_ms: down_ms / (STARTS + 1), disk, starts: 0, receipts, settings };
         scene.end_after(copy.pause_ms, move |scene| copy.start(scene));
     }
 
@@ -79,44 +85,44 @@ impl Script for OldLogs {
     }
 }
 
-/// A copy of a member's log, and the members that must reject it.
+/// A copy of a member's log, and the messages that must stop it.
 struct LogCopy {
     member: usize,
     pause_ms: u64,
     disk: SimDisk,
     starts: u64,
-    informed: Vec<usize>,
+    receipts: Vec<Envelope>,
+    settings: Settings,
 }
 
 impl LogCopy {
-    /// Starts a process on the copy, which sends its hello to all members and ends.
+    /// Starts a process on the copy, which gets the receipts and ends.
     fn start(mut self, scene: &mut Scene) {
         let member = self.member;
         self.starts += 1;
         let seed = bytes(scene.outline.seed, Purpose::OldCopy, self.starts);
-        let recovery = Recovery::new(LogIndex(0), scene.parameters.wal, seed);
-        let Ok(mut recovered) = self.disk.recover(recovery) else { return };
-        let host = &scene.members[member];
-        let process = u64::MAX - (scene.item as u64 * STARTS + self.starts);
-        let (silence, now) = (scene.parameters.election, host.clock.now(scene.now).monotonic);
-        let peer = Connections::new(host.id, process, &recovered, host.moves, silence, now);
-        for other in self.informed.iter().copied() {
-            // A member that has lost its state knows nothing about the other members until it has received a
-            // snapshot, so it cannot reject the copy. It cannot lead during that time, and checks its peers again afterwards.
-            if scene.members[other].process.is_none() || scene.members[other].state_lost {
-                continue;
+        let recovery = || Recovery::new(LogIndex(0), scene.parameters.wal, seed);
+        let (Ok(log), Ok(mut recovered)) = (self.disk.recover(recovery()), self.disk.recover(recovery()))
+        else {
+            return;
+        };
+        let (now, applied) = (scene.members[member].clock.now(scene.now), log.before.index);
+        let mut copy = Consensus::new(
+            self.settings.clone(),
+            log,
+            Default::default(),
+            MemberHistory::default(),
+            applied,
+            now,
+        );
+        for receipt in &self.receipts {
+            let mut effects = Vec::new();
+            copy.step(now, ConsensusInput::Receive(receipt.clone()), &mut effects);
+            if !matches!(effects[..], [ConsensusEffect::LostEntries(_) | ConsensusEffect::WentBack { .. }]) {
+                let text = about!([member], "{member} continues on an old copy of its data after {receipt}");
+                return scene.verdict.report(Checker::Membership, text);
             }
-            match check_hello(scene, other, &peer) {
-                Ok(()) => {
-                    let text =
-                        about!([other, member], "{other} accepts {member} with an old copy of its data");
-                    return scene.verdict.report(Checker::Membership, text);
-                }
-                Err(error) => {
-                    scene.log(|| about!([other], "{other} rejects the old copy: {error}"));
-                    scene.fault_counters.mattered(FaultClass::OldCopy);
-                }
-            }
+            scene.fault_counters.mattered(FaultClass::OldCopy);
         }
         // The next start continues from the incarnation of this one.
         let (_, ops) = recovered.planner.seal().expect("each start writes its incarnation");
@@ -142,7 +148,7 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
     }
 }
 
-/// A peer calls the member an old copy, but the member has received the missing entry since its hello.
+/// A peer takes the member for an old copy, but the member has received the missing entry since its campaign.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LateDismissal {
     pub member: usize,
@@ -162,8 +168,13 @@ impl Inject for LateDismissal {
 
     fn begin(&self, scene: &mut Scene) {
         let Some(process) = &scene.members[self.member].process else { return };
-        let dismissal = Dismissal::OldCopy(process.view.applied());
+        let (consensus, to) = (process.log.consensus(), scene.members[self.member].id);
+        let Some(from) = consensus.configuration().members().into_iter().find(|peer| *peer != to) else {
+            return;
+        };
+        let message = Message::Receipt(process.view.outline().end.mark);
+        let receipt = Envelope { from, to, term: consensus.status().term, message };
         scene.mattered_if(Self::CLASS, true);
-        scene.act(Action::Dismiss(self.member, dismissal));
+        scene.act(Action::Receive(self.member, receipt));
     }
 }

@@ -15,7 +15,6 @@ use crate::member::timer::Job;
 use crate::member::world::World;
 use crate::setting::phase::Phase;
 use quorate_checker::history::OpId;
-use quorate_core::cluster::admission::Dismissal;
 use quorate_core::cluster::joining::Place;
 use quorate_core::consensus::Envelope;
 use quorate_core::machine::MemoryRot;
@@ -73,8 +72,8 @@ pub(crate) enum Action {
     Reconnect(u64),
     /// The other members notice that the connections of this one are closed.
     CloseConnections(usize),
-    /// A peer rejects a connection of a running member.
-    Dismiss(usize, Dismissal),
+    /// A running member gets a message that no peer has just sent.
+    Receive(usize, Envelope),
     /// The handlers of a running member learn that it is about to stop.
     StopServing(usize),
     /// Replaces or drops the message of [`Event::Leaving`].

@@ -2,13 +2,10 @@
 
 use crate::engine::clock::Nanos;
 use crate::member::members::peer_urls;
-use quorate_core::cluster::admission::{Addresses, Admission, Announced, Channel, OwnLog, PeerIdentity};
-use quorate_core::command::Command;
+use quorate_core::cluster::admission::{Addresses, Admission, Announced, Channel, PeerIdentity};
 use quorate_core::consensus::{Envelope, ForwardMessage, Message};
-use quorate_core::machine::View;
-use quorate_core::types::{LogId, LogIndex, MemberId, Monotonic};
+use quorate_core::types::{LogId, MemberId};
 use quorate_core::wal::Recovered;
-use quorate_testkit::MemoryStore;
 use quorate_wire::queue::Queues;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +16,7 @@ pub struct Connections {
     pub(super) identity: PeerIdentity,
     pub(super) admission: Admission,
     pub(super) addresses: Addresses,
-    own_log: OwnLog,
+    begun: LogId,
     /// The announcements in the log that this process found at its start.
     pub(super) announced: Announced,
     /// Processes to which this one has connected, and processes that have connected to it.
@@ -34,14 +31,7 @@ pub struct Connections {
 impl Connections {
     /// Creates the connection state for a process of `member` that starts from this log. `moves` is how often
     /// the member has changed its address.
-    pub fn new(
-        member: MemberId,
-        process: u64,
-        log: &Recovered,
-        moves: u64,
-        silence: Nanos,
-        now: Monotonic,
-    ) -> Self {
+    pub fn new(member: MemberId, process: u64, log: &Recovered, moves: u64, silence: Nanos) -> Self {
         Self {
             identity: PeerIdentity {
                 cluster: log.identity.cluster,
@@ -49,13 +39,12 @@ impl Connections {
                 incarnation: log.incarnation,
                 process,
                 fresh: log.holds_only_bootstrap(),
-                log_end: log.planner.end(),
                 lineage: log.planner.lineage(),
                 ..PeerIdentity::default()
             },
             admission: Admission::new(log.identity.cluster, member, Duration::from_nanos(silence)),
             addresses: Addresses::new(member, peer_urls(member, moves)),
-            own_log: OwnLog::new(member, log.planner.end(), now),
+            begun: log.planner.end(),
             announced: Announced::in_log(log),
             open: BTreeMap::new(),
             accepted: BTreeMap::new(),
@@ -66,19 +55,7 @@ impl Connections {
 
     /// The last entry of the log at the start of the process.
     pub const fn begun(&self) -> LogId {
-        self.own_log.begun()
-    }
-
-    /// The confirmation that the member must propose now, if any.
-    pub fn confirm_log(
-        &mut self,
-        view: &View<MemoryStore>,
-        durable: LogIndex,
-        now: Monotonic,
-    ) -> Option<Command> {
-        let due = self.own_log.confirm(view, durable, now);
-        self.identity.log_end = self.own_log.proven();
-        due
+        self.begun
     }
 
     pub fn push(&mut self, envelope: Envelope) {

@@ -179,13 +179,12 @@ impl Hosts<'_> {
         }
     }
 
-    /// A running member publishes its name until the cluster knows it. Then it confirms its log from time to
-    /// time.
+    /// A running member publishes its name until the cluster knows it.
     pub fn on_publish_name(&mut self, member: usize) {
         let id = self.world.members[member].id;
         let process = self.world.members.process(member);
         if process.view.members().iter().any(|listed| listed.id == id && !listed.name.is_empty()) {
-            return self.confirm_log(member);
+            return;
         }
         if process.connections.identity.fresh {
             // Others reject a member that has a name but starts without data.
@@ -195,17 +194,6 @@ impl Hosts<'_> {
         let view = process.view.clone();
         for command in announcements(&view, &attributes, self.world.members[member].rng.lineage()) {
             self.world.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
-        }
-        self.world.plan(member, NAME_PAUSE, Job::Publish);
-    }
-
-    fn confirm_log(&mut self, member: usize) {
-        let now = self.world.members[member].clock.now(self.world.now).monotonic;
-        let process = self.world.members.process_mut(member);
-        let durable = process.log.status().durable;
-        if let Some(command) = process.connections.confirm_log(&process.view, durable, now) {
-            let prepared = prepare(Caller::Anonymous, &command);
-            self.world.send_internal_request(member, Body::Propose(prepared));
         }
         self.world.plan(member, NAME_PAUSE, Job::Publish);
     }

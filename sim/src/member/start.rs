@@ -21,10 +21,11 @@ use quorate_core::cluster::joining::Place;
 use quorate_core::cluster::lineage;
 use quorate_core::cluster::start::{self, LogFound, Start, StartError, StateFound};
 use quorate_core::consensus::{Configuration, Settings};
+use quorate_core::history::Mark;
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, stored_applied};
 use quorate_core::member;
 use quorate_core::storage::{ReadFailed, WalOp};
-use quorate_core::types::{Incarnation, LogId, LogIndex, SegmentId};
+use quorate_core::types::{Incarnation, LogIndex, SegmentId};
 use quorate_core::wal::{Identity, Planner, Recovered, Recovery, WalDamage, bootstrap_entries};
 use quorate_testkit::{MemoryStore, READ_ERROR};
 use std::time::Duration;
@@ -171,7 +172,7 @@ impl Hosts<'_> {
         let term = recovered.term;
         let process = (member as u64) << 32 | host.incarnation;
         let silence = self.world.parameters.election;
-        let connections = Connections::new(host.id, process, &recovered, host.moves, silence, now.monotonic);
+        let connections = Connections::new(host.id, process, &recovered, host.moves, silence);
         let (settings, stored_bytes) = (self.world.parameters.member.clone(), machine.size_bytes());
         host.store.is_suspect = false;
         // fjall syncs its journal when it is opened. The first cleaning relies on that.
@@ -222,7 +223,7 @@ impl Hosts<'_> {
         &mut self,
         member: usize,
         found: StateFound,
-        state: &Result<Option<LogId>, ReadFailed>,
+        state: &Result<Option<Mark>, ReadFailed>,
         log: Option<&Recovered>,
     ) -> bool {
         let host = &self.world.members[member];
@@ -257,7 +258,7 @@ impl Hosts<'_> {
         member: usize,
         refused: StartError,
         log: &Option<String>,
-        state: &Result<Option<LogId>, ReadFailed>,
+        state: &Result<Option<Mark>, ReadFailed>,
     ) {
         let (log, stored) = (log.as_deref().unwrap_or("no error"), describe_state(state));
         self.world.log(|| {
@@ -311,9 +312,9 @@ impl Hosts<'_> {
     }
 }
 
-fn describe_state(state: &Result<Option<LogId>, ReadFailed>) -> String {
+fn describe_state(state: &Result<Option<Mark>, ReadFailed>) -> String {
     match state {
-        Ok(Some(applied)) => format!("its stored state is at {}", words::position(*applied)),
+        Ok(Some(applied)) => format!("its stored state is at {}", words::position(applied.id())),
         Ok(None) => "its state store is empty".into(),
         Err(failed) => format!("its state store fails with \"{}\"", failed.reason()),
     }

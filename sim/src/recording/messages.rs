@@ -45,6 +45,7 @@ impl Recording {
                 let (topic, text) = self.describe_raft(envelope, message);
                 return (topic, text.after(&way));
             }
+            Message::Receipt(_) => return (Topic::Election, notation),
             Message::Digest(_) => return (Topic::Digest, notation),
             Message::Snapshot(_) => return (Topic::Snapshot, notation.with(envelope.to)),
             Message::Read(ReadMessage::Reply { reads, index }) => {
@@ -93,7 +94,7 @@ impl Recording {
                 let sent = if first > last { "no entry".into() } else { words::entries(first, last) };
                 Text::from(format!(
                     "sends {sent} after {}, commit index {commit}",
-                    words::position(*previous)
+                    words::position(previous.id())
                 ))
                 .with_all((first <= last).then_some(Subject::entries(first, last)))
             }
@@ -103,7 +104,7 @@ impl Recording {
                 format!("rejects the append after {previous}, and suggests {hint}").into()
             }
             RaftMessage::Heartbeat { commit, round, .. } => {
-                format!("heartbeat of term {term}, round {round}, commit index {commit}").into()
+                format!("heartbeat of term {term}, round {round}, commit index {}", commit.index).into()
             }
             RaftMessage::HeartbeatReply { round } => format!("answers the heartbeat of round {round}").into(),
             RaftMessage::Fitness(_) => "reports its fitness to lead".into(),

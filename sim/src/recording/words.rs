@@ -149,6 +149,7 @@ pub fn command(command: &Command) -> String {
         Command::ConfirmLog(log) => {
             format!("n{} confirms its log through {}", log.member, position(log.last))
         }
+        Command::Superseded(_) => "raise the alarm for newer data".into(),
         Command::AnnounceLevel(level) => format!("n{} supports feature level {}", level.member, level.newest),
         Command::FinalizeUpgrade(level) => format!("finalize the upgrade to feature level {level}"),
         Command::Quota(QuotaChange::Set(quota)) => format!("set {quota:?}"),

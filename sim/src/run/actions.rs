@@ -76,9 +76,7 @@ pub(super) fn execute(rooms: &mut Rooms, world: &mut World, actions: Vec<Action>
                 }
             }
             Action::StopServing(member) => rooms.with_clients(world, |clients| clients.stop_serving(member)),
-            Action::Dismiss(member, dismissal) => {
-                world.send_to_log_half(member, LogInput::Dismissed(dismissal))
-            }
+            Action::Receive(member, envelope) => world.send_to_log_half(member, LogInput::Peer(envelope)),
             Action::Inspect(member) => inspect(world, member),
             Action::Continue { delay: None, step } => rooms.play(world, step.item, step.run),
             Action::Continue { delay: Some(delay), step } => world.after(delay, step),

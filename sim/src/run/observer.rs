@@ -212,7 +212,7 @@ impl Observer<'_> {
 
     fn payload(&mut self, payload: &Payload) -> Text {
         let (request, bytes) = match payload {
-            Payload::Empty => return "the empty entry of a new leader".into(),
+            Payload::Empty | Payload::Begin(_) => return "the empty entry of a new leader".into(),
             Payload::Configuration { configuration, .. } => {
                 let (membership, standing) = (words::configuration(configuration), self.standing());
                 return Text::from(format!("membership change to {membership} ({standing})"))

@@ -182,10 +182,8 @@ impl Remains {
             sim.world.members[left].left_behind = true;
             sim.world.restart_after(left, rng.between(3 * SECOND, 14 * SECOND));
         }
-        let (host, now) =
-            (&sim.world.members[survivor], sim.world.members[survivor].clock.now(self.at).monotonic);
-        let copy =
-            Connections::new(host.id, COPY, &chosen.log, host.moves, sim.world.parameters.election, now);
+        let host = &sim.world.members[survivor];
+        let copy = Connections::new(host.id, COPY, &chosen.log, host.moves, sim.world.parameters.election);
         let end = chosen.survivor.log_end;
         let agreed = committed_in(&self.facts, &chosen).last().unwrap_or_default().index;
         sim.rooms.checks.auth.denied = self.denied.into_iter().filter(|index| *index <= agreed).collect();
@@ -323,6 +321,7 @@ impl Remains {
             member: log.identity.member,
             log_end: log.planner.end(),
             committed: log.commit,
+            history: state.view().outline().clone(),
             members: newest_members(&log, state.configuration()).cloned().unwrap_or_default(),
             is_damaged: !is_usable(LogFound::of(&log), found) || state.is_diverged(),
             needs_state: needs_state(LogFound::of(&log), found).then_some(log.before.index),

@@ -273,7 +273,6 @@ fn consensus_limits(rng: &mut Rng, state_rng: &mut Rng) -> Limits {
         kept_bytes_max: roomy.kept_bytes_max,
         absent_after: Duration::from_millis(rng.between(500, 6_000)),
         check_log_every: Duration::from_millis(state_rng.between(500, 4_000)),
-        skipped_terms_max: roomy.skipped_terms_max,
     }
 }
 

@@ -1,14 +1,18 @@
 //! A model of the place of a backup. Its retention is as short as possible: a branch keeps only its newest state.
 
 use super::Checked;
-use super::machine::{Disk, Flags, Machine, WAL, keys, seed};
+use super::machine::{Disk, Flags, Machine, WAL, all_keys, keys, seed};
 use super::process::View;
 use crate::checks::inspection::through_snapshot;
 use crate::engine::checker::Checker;
 use crate::engine::randomness::Rng;
-use quorate_core::cluster::backup::{Branch, Refusal, Writer, admit, bump_beyond, is_stale, newest};
+use quorate_core::cluster::backup::{
+    Branch, Refusal, Trail, Writer, admit, bump_beyond, is_stale, newest, weigh,
+};
 use quorate_core::cluster::revisions::{BUMP, stored_bump};
 use quorate_core::cluster::start::check_restored;
+use quorate_core::command::Range;
+use quorate_core::history::Holder;
 use quorate_core::member::LogInput;
 use quorate_core::types::{ClusterId, LineageId, LogId, LogIndex, Revision, StateNumber};
 use quorate_core::wal::{BOOTSTRAP_TERM, Identity, Planner, Record, bootstrap_entries};
@@ -20,6 +24,7 @@ use std::sync::Arc;
 pub(super) struct Bucket {
     branches: Vec<Branch>,
     states: BTreeMap<Option<LineageId>, Arc<View>>,
+    trails: BTreeMap<Option<LineageId>, Trail>,
     pub writes: u64,
     pub is_unreachable: bool,
 }
@@ -40,10 +45,11 @@ impl Bucket {
         };
         let view = Arc::clone(&process.view);
         let (lineage, revision) = (view.lineage(), view.revision());
-        let has_last_change = self
-            .states
-            .get(&lineage.id)
-            .map(|saved| Arc::ptr_eq(saved, &view) || keys(saved).is_subset(&keys(&view)));
+        let saved = self.states.get(&lineage.id);
+        let trail = self.trails.get(&lineage.id).copied();
+        let has_last_change = saved.zip(trail).and_then(|(saved, trail)| {
+            weigh(has_last_change(saved, &view), trail.is_part_of(view.outline(), saved.revision()))
+        });
         let own = self.branches.iter().position(|branch| branch.lineage.id == lineage.id);
         if let Err(refusal) =
             admit(&self.branches, &Writer { lineage, owner: Some(owner), revision, has_last_change })
@@ -52,12 +58,12 @@ impl Bucket {
                 self.branches[own].is_disputed = true;
             }
             if refusal.proves_newer_data() && !process.roster().is_superseded {
-                process.inbox.push(LogInput::Superseded);
+                process.inbox.push(LogInput::Superseded(Holder::Backup));
             }
             return Ok(());
         }
         process.readiness.on_backup_checked();
-        if has_last_change == Some(false) {
+        if saved.is_some_and(|saved| !Arc::ptr_eq(saved, &view) && !keys(saved).is_subset(&keys(&view))) {
             return Err((Checker::LastCopy, format!("{} prunes saved keys that it lacks", machine.flags)));
         }
         let new = Branch { lineage: lineage.clone(), began: self.writes, ..Branch::default() };
@@ -67,9 +73,18 @@ impl Bucket {
         }
         self.writes += 1;
         self.branches.push(Branch { last: revision, written: self.writes, is_disputed: false, ..branch });
+        self.trails.insert(lineage.id, Trail::extend(trail, view.outline(), [self.writes; 2]));
         self.states.insert(lineage.id, view);
         Ok(())
     }
+}
+
+/// Compares the last saved revision. `None` if the cluster has compacted it.
+fn has_last_change(saved: &View, view: &View) -> Option<bool> {
+    let revision = saved.revision();
+    let last = Range { range: all_keys(), revision, min_mod_revision: revision, ..Range::default() };
+    let [saved, found] = [saved, view].map(|of| of.range(&last).ok().map(|reply| reply.kvs));
+    (revision > view.compact_revision()).then(|| saved == found)
 }
 
 /// The disk that `--restore-from` writes. `None` if it needs an operator.

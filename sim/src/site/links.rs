@@ -1,8 +1,9 @@
 //! Connections between machines. A hello goes to an address, and reaches any process that runs there.
 
 use super::machine::{Machine, Run};
-use quorate_core::cluster::admission::{Channel, Dismissal, PeerIdentity};
+use quorate_core::cluster::admission::{Channel, PeerIdentity};
 use quorate_core::consensus::Envelope;
+use quorate_core::history::Holder;
 use quorate_core::member::LogInput;
 use quorate_core::types::Monotonic;
 use quorate_wire::hello::{Hello, PeerRejection};
@@ -96,10 +97,10 @@ fn greet([sender, receiver]: [&mut Machine; 2], hello: &Hello, now: Monotonic) -
     let (sender, receiver) = (sender.process()?, receiver.process().filter(|own| own.log.is_open())?);
     let (peer, roster) = (receiver.identity(), receiver.roster());
     let admitted = receiver.admission.check(&hello.from, &hello.peer_urls, &roster, now);
-    if roster.yields_to(peer.member, &hello.from, &hello.peer_urls) {
-        receiver.inbox.push(LogInput::Dismissed(Dismissal::FoundedBeside(hello.from.member)));
+    if let Some(dismissal) = roster.dismissal_by(peer.member, &hello.from, &hello.peer_urls) {
+        receiver.inbox.push(LogInput::Dismissed(dismissal));
     } else if admitted.as_ref().is_err_and(|error| hello.supersedes(peer.member, &roster, error)) {
-        receiver.inbox.push(LogInput::Superseded);
+        receiver.inbox.push(LogInput::Superseded(Holder::Member(hello.from.member)));
     }
     hello
         .check(peer.cluster, peer.member, admitted)

@@ -198,7 +198,7 @@ impl Machine {
         self.run = Run::Member(Box::new(Process::open(log, state, members, &self.flags, now, rng)));
     }
 
-    /// The next task with which a member gets ready. Later, it confirms its log.
+    /// The next task with which a member gets ready.
     pub fn do_chores(&mut self, now: Now, rng: &mut Rng) {
         let Run::Member(process) = &mut self.run else { return };
         let (view, own) = (process.view.clone(), process.identity());
@@ -211,7 +211,7 @@ impl Machine {
             Task::Read => process.read(),
             Task::Announce(commands) => commands.iter().for_each(|command| process.propose(command)),
             Task::CreateUsers => unreachable!("no machine has --users-file"),
-            Task::ConfirmLog => process.is_announced = true,
+            Task::Announced => process.is_announced = true,
             Task::Graduate => {
                 if let Some(change) = graduation(own.member, &view.members(), self.flags.listed.len()) {
                     process.request(Body::Reconfigure(change));
@@ -220,12 +220,6 @@ impl Machine {
             Task::CheckBackup if view.is_superseded() => process.readiness.on_backup_checked(),
             Task::CheckBackup | Task::Wait => {}
             Task::Serve => process.is_ready = true,
-        }
-        let durable = process.log.status().durable;
-        if process.is_announced
-            && let Some(command) = process.own_log.confirm(&view, durable, now.monotonic)
-        {
-            process.propose(&command);
         }
     }
 

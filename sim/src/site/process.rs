@@ -4,7 +4,7 @@ use super::hardware::Hardware;
 use super::machine::{Disk, Flags, keys, seed};
 use super::{ELECTION_TIMEOUT, TICK};
 use crate::engine::randomness::Rng;
-use quorate_core::cluster::admission::{Addresses, Admission, Announced, OwnLog, PeerIdentity, Roster};
+use quorate_core::cluster::admission::{Addresses, Admission, Announced, PeerIdentity, Roster};
 use quorate_core::cluster::start::{Duties, Readiness};
 use quorate_core::cluster::{auto_join::token_checksum, lineage::of_data};
 use quorate_core::command::{Command, MemberAttributes, Reply, RequestError, prepare};
@@ -52,7 +52,8 @@ pub(super) struct Process {
     pub view: Arc<View>,
     pub admission: Admission,
     pub addresses: Addresses,
-    pub own_log: OwnLog,
+    /// The inputs of each turn, if the memory of this process may be copied.
+    pub journal: Option<Vec<(Now, Vec<LogInput>)>>,
     pub readiness: Readiness,
     /// The linearizable reads of [`Self::readiness`].
     reads: Vec<LocalRequestId>,
@@ -83,8 +84,7 @@ impl Process {
         log.learn_lineage(of_data(&log, machine.view().lineage().id));
         let (cluster, member, incarnation) = (log.identity.cluster, log.identity.member, log.incarnation);
         let (process, fresh) = (rng.below(u64::MAX), log.holds_only_bootstrap());
-        let (announced, own_log) =
-            (Announced::in_log(&log), OwnLog::new(member, log.planner.end(), now.monotonic));
+        let announced = Announced::in_log(&log);
         let token = flags.auto_join.then(|| token_checksum(flags.token));
         let checks_backup = flags.backup_to.is_some() && announced.lineage.is_some();
         let readiness = Readiness::new(
@@ -117,7 +117,7 @@ impl Process {
             view: state.view(),
             admission: Admission::new(cluster, member, ELECTION_TIMEOUT).with_token(token),
             addresses: Addresses::new(member, vec![flags.url.clone()]),
-            own_log,
+            journal: None,
             readiness,
             reads: Vec::new(),
             is_announced: false,
@@ -147,7 +147,7 @@ impl Process {
 
     pub fn identity(&self) -> PeerIdentity {
         PeerIdentity {
-            log_end: self.own_log.proven(),
+            restored: self.view.lineage().restore(),
             lineage: self.announced.lineage.or(self.view.lineage().id),
             is_imported: self.roster().is_imported,
             has_leader: self.log.status().leader.is_some(),
@@ -180,8 +180,22 @@ impl Process {
         LocalRequestId(self.requests)
     }
 
+    /// Gives this new process the memory of `original`, which has started on an equal disk with equal random numbers.
+    /// The actors are pure, so the same inputs lead to the same state.
+    pub fn replay(&mut self, original: &Self, disk: &mut Disk) {
+        for (now, inputs) in original.journal.iter().flatten() {
+            self.inbox.clone_from(inputs);
+            self.turn(*now, disk);
+        }
+        (self.readiness, self.requests) = (original.readiness.clone(), original.requests);
+        (self.is_announced, self.is_ready) = (original.is_announced, original.is_ready);
+    }
+
     pub fn turn(&mut self, now: Now, disk: &mut Disk) -> Turn {
         let mut turn = Turn::default();
+        if let Some(journal) = &mut self.journal {
+            journal.push((now, self.inbox.clone()));
+        }
         self.inbox.extend((self.log.deadline() <= now.monotonic).then_some(LogInput::Wake));
         self.state_inbox.extend((self.state.deadline() <= now.monotonic).then_some(StateInput::Wake));
         for _ in 0..ROUNDS_MAX {

@@ -3,7 +3,7 @@
 
 use super::first_steps::{forced_beside_majority, late_log_volume, one_file_twice, two_empty_disks};
 use super::machine::{Disk, Flags, Run};
-use super::{Checked, Site};
+use super::{Checked, Site, rollbacks};
 use crate::engine::checker::Checker;
 use quorate_core::command::{Alarm, AlarmChange, AlarmKind, Command};
 use quorate_core::types::MemberId;
@@ -29,7 +29,7 @@ pub(super) fn tell(site: &mut Site) -> Checked {
         site.start(&ALL)?;
     }
     site.serve(&ALL)?;
-    let stories: [Story; 15] = [
+    let stories: [Story; 18] = [
         lost_disk,
         outdated_list,
         recycled_address,
@@ -45,6 +45,9 @@ pub(super) fn tell(site: &mut Site) -> Checked {
         forced_beside_majority,
         late_log_volume,
         one_file_twice,
+        rollbacks::of_one,
+        rollbacks::of_majority,
+        rollbacks::of_all,
     ];
     for _ in 0..site.rng.between(1, STORIES_MAX) {
         site.rng.pick(&stories)(site)?;
@@ -86,7 +89,7 @@ fn wipe_all(site: &mut Site) -> [Disk; 3] {
     ALL.map(|at| site.mount(at, Disk::default()))
 }
 
-fn mount_all(site: &mut Site, disks: [Disk; 3]) -> [Disk; 3] {
+pub(super) fn mount_all(site: &mut Site, disks: [Disk; 3]) -> [Disk; 3] {
     let previous = ALL.map(|at| site.mount(at, disks[at].clone()));
     set(site, |flags| flags.restore_from = None);
     previous
@@ -116,7 +119,7 @@ pub(super) fn have_or_refuse(site: &mut Site, machines: &[usize], keys: &BTreeSe
 }
 
 /// Each machine that has acknowledged a put must have `keys`.
-fn check_writers(site: &Site, machines: &[usize], keys: &BTreeSet<String>) -> Checked {
+pub(super) fn check_writers(site: &Site, machines: &[usize], keys: &BTreeSet<String>) -> Checked {
     for machine in machines.iter().map(|at| &site.machines[*at]).filter(|machine| machine.acknowledged > 0) {
         if let Some(key) = keys.difference(&machine.disk.keys).next() {
             return Err((
@@ -144,8 +147,9 @@ fn grow_from_one(site: &mut Site) -> Checked {
 /// This copy needs no other member for an election.
 fn copy_of_the_only_voter(site: &mut Site, copy: Disk) -> Checked {
     site.machines[0].flags.auto_join = false;
-    restart_on(site, 0, copy)?;
-    site.until("the old copy ends", |site| matches!(site.machines[0].run, Run::Stopped))?;
+    let keys = site.mount(0, copy).keys;
+    site.start(&[0])?;
+    have_or_refuse(site, &[0], &keys)?;
     site.machines[0].flags.auto_join = true;
     site.serve(&[1, 2])
 }
@@ -284,7 +288,7 @@ fn old_majority(site: &mut Site) -> Checked {
 }
 
 /// Writes until these machines have deleted their present entries, so that an absent member needs a snapshot.
-fn outgrow_log(site: &mut Site, machines: &[usize]) -> Checked {
+pub(super) fn outgrow_log(site: &mut Site, machines: &[usize]) -> Checked {
     for &at in machines {
         let status = |site: &Site| match &site.machines[at].run {
             Run::Member(process) => Some(process.log.status()),
@@ -378,7 +382,7 @@ fn restore(site: &mut Site) -> Checked {
     let old = lose_all_disks(site, &keys)?;
     let restored = site.mount(2, old[2].clone());
     site.start(&[2])?;
-    site.pass(NOTICE_TICKS / 2)?;
+    site.until("the disk from before the restore ends", |site| matches!(site.machines[2].run, Run::Stopped))?;
     site.serve(&[0, 1])?;
     restart_on(site, 2, restored)?;
     go_back(site, old)

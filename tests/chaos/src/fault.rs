@@ -1,6 +1,7 @@
 //! The faults of real machines. Each begins, lasts while the healthy members are probed, and ends.
 
 mod disks;
+mod old_disk;
 mod overlaps;
 
 use crate::{
@@ -40,6 +41,8 @@ pub enum Fault {
     Members,
     /// One member loses its disk, and is replaced
     Wipe,
+    /// One member restarts on a copy of its data from a second ago. It must exit, or replace itself
+    OldDisk,
     /// A round trip to one member takes two fifths of an election timeout
     Far,
     /// The connections of one member die without notice
@@ -140,6 +143,7 @@ impl<'a> Injection<'a> {
             }
             Fault::Reset | Fault::Dead | Fault::Firewall => Box::pin(self.break_connections(fault)).await,
             Fault::Members | Fault::Wipe => Box::pin(self.replace(fault == Fault::Wipe)).await.map(|()| true),
+            Fault::OldDisk => Box::pin(self.roll_back()).await.map(|()| true),
             Fault::LogPipe => Box::pin(self.clog_log()).await,
             Fault::FullDisk => Box::pin(self.fill_disk()).await,
             Fault::SlowDisk => Box::pin(self.slow_down_disk()).await.map(|()| true),
@@ -251,9 +255,7 @@ impl<'a> Injection<'a> {
             "VICTIM is removed, and joins as a learner"
         });
         let id = administer(clients, "name a member", self.testbed.cluster.members[victim].id()).await?;
-        let flags = &self.testbed.cluster.members[victim].arguments;
-        let joins_itself =
-            flags.iter().any(|flag| ["--auto-join", "--auto-join=true"].contains(&flag.as_str()));
+        let joins_itself = self.joins_itself();
         if has_lost_disk {
             self.testbed.kill(victim, &clients.recorder)?;
         }
@@ -267,10 +269,7 @@ impl<'a> Injection<'a> {
         self.last(&self.others).await?;
         if joins_itself {
             self.testbed.spawn(victim)?;
-            let client = &self.testbed.cluster.members[victim].client;
-            let votes = eventually("the member votes", async || Ok(!client.status().await?.is_learner));
-            let joined = administer(clients, "accept the member", votes).await;
-            return Ok(self.testbed.ensure_running(&ALL).and(joined)?);
+            return self.wait_replaced(id).await;
         }
         let id =
             administer(clients, "add the member", self.testbed.cluster.add(victim, !has_lost_disk)).await?;
@@ -282,6 +281,20 @@ impl<'a> Injection<'a> {
             self.testbed.ensure_running(&ALL).and(promoted)?;
         }
         Ok(())
+    }
+
+    fn joins_itself(&self) -> bool {
+        let flags = &self.testbed.cluster.members[self.victim].arguments;
+        flags.iter().any(|flag| ["--auto-join", "--auto-join=true"].contains(&flag.as_str()))
+    }
+
+    /// Waits until the victim votes with another id than `old`.
+    async fn wait_replaced(&self, old: u64) -> Result<()> {
+        let member = &self.testbed.cluster.members[self.victim];
+        let votes = async || Ok(!member.client.status().await?.is_learner && member.id().await? != old);
+        let joined =
+            administer(self.clients, "accept the member", eventually("the member votes", votes)).await;
+        Ok(self.testbed.ensure_running(&ALL).and(joined)?)
     }
 
     async fn clog_log(&mut self) -> Result<bool> {

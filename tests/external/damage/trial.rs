@@ -123,7 +123,7 @@ impl Trial {
 
     async fn play(&mut self, whole_directory: bool) -> Result<()> {
         let (victims, holders, behind) = (self.victims.clone(), self.holders.clone(), self.behind.clone());
-        self.fill().await?;
+        self.fill(whole_directory).await?;
         self.kill(&behind)?;
         self.history.progress(WRITES).await?;
         if self.case.moment == Moment::Running {
@@ -140,20 +140,25 @@ impl Trial {
             self.spawn(&[victims, behind].concat())?;
         }
         self.examine_victims(false).await?;
-        self.spawn(&holders)?;
         if whole_directory {
-            self.accept_loss().await?;
+            // The holders would stop the cluster, before the check could see the loss.
+            return Ok(());
         }
+        self.spawn(&holders)?;
         self.check_victims().await?;
         self.replace_victims().await?;
         self.history.progress(WRITES).await
     }
 
-    /// Gives the state store rows in all its tables, and makes the old copies before the last round.
-    async fn fill(&mut self) -> Result<()> {
+    /// Gives the state store rows in all its tables, and makes the old copies before the last round. With
+    /// `has_no_witness`, the members that stay behind never hear of that round.
+    async fn fill(&mut self, has_no_witness: bool) -> Result<()> {
         let holder = self.holders[0];
         for (round, keys) in (1..).zip(ROUNDS) {
             if round == ROUNDS.len() {
+                if has_no_witness {
+                    self.kill(&self.behind.clone())?;
+                }
                 self.while_paused(|trial, victim| {
                     files::copy(&trial.cluster.members[victim].data_dir, &trial.old_copy(victim))
                 })?;
@@ -287,17 +292,6 @@ impl Trial {
             Some(repair) => (Outcome::Repaired, format!("logs {repair:?} and leads")),
             None => (Outcome::Harmless, "leads".into()),
         })
-    }
-
-    /// A holder raises the alarm if its leader lacks committed entries. Disarms it until all holders serve, so that
-    /// the history can be completed and checked.
-    async fn accept_loss(&self) -> Result<()> {
-        eventually("the holders serve without an alarm", async || {
-            programs::run_quorate(&["alarm", "disarm", "--endpoints", &self.cluster.endpoints()])?;
-            let ready = join_all(self.holders.iter().map(|holder| self.cluster.members[*holder].is_ready()));
-            Ok(!ready.await.contains(&false))
-        })
-        .await
     }
 
     /// Stops the victims, and searches the data of those that have served for remaining damage.

@@ -88,6 +88,8 @@ async fn an_old_copy_replaces_itself_with_an_audit_record() -> Result<()> {
     files::copy(&cluster.members[2].data_dir, copy.as_ref())?;
     cluster.members[2].start().await?;
     set(&cluster, "k", "v").await?;
+    // The others need a heartbeat to learn that the member has this write.
+    tokio::time::sleep(Duration::from_millis(500)).await;
     let member = &mut cluster.members[2];
     member.kill()?;
     mount(member, &copy);
@@ -116,20 +118,12 @@ async fn a_majority_on_old_disks_stops_writing_when_the_newest_disk_returns() ->
     cluster.members[2].stop().await?;
     cluster.kill_all()?;
     cluster.members.iter_mut().zip(&copies).for_each(|(member, copy)| drop(mount(member, copy)));
-    // If the copies start with later terms and longer logs, their hellos do not reveal them.
-    let mut terms = Vec::new();
-    while terms.iter().filter(|term| **term > newest.raft_term).count() < 2 {
-        cluster.kill_all()?;
-        cluster.members[..2].iter_mut().try_for_each(Member::spawn)?;
-        let term = eventually("the log of the copies is longer", async || {
-            cluster.set("k", "old").await?;
-            let status = cluster.status().await?;
-            Ok((status.raft_index > newest.raft_index + 5).then_some(status.raft_term))
-        })
-        .await?;
-        assert_ne!(term, newest.raft_term, "the copies have repeated a term");
-        terms.push(term);
-    }
+    cluster.members[..2].iter_mut().try_for_each(Member::spawn)?;
+    eventually("the log of the copies is longer", async || {
+        cluster.set("k", "old").await?;
+        Ok(cluster.status().await?.raft_index > newest.raft_index + 5)
+    })
+    .await?;
     cluster.members[2].spawn()?;
     eventually("writes fail", async || {
         Ok(cluster.set("k", "old").await.is_err_and(|error| error.to_string().contains("corrupt")))

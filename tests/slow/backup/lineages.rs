@@ -78,6 +78,40 @@ async fn a_drill_does_not_take_over_the_backup() -> Result<()> {
     Ok(())
 }
 
+/// The copy has the flags of production, and is not behind, so the backup cannot refuse it.
+#[tokio::test]
+async fn a_copy_of_the_disk_does_not_stop_production_through_its_backup() -> Result<()> {
+    for is_recovered in [false, true] {
+        let mut cluster = start().await?;
+        let old = stop_and_copy(&mut cluster)?;
+        cluster.start_all().await?;
+        let mut copy = cluster.members[0].twin();
+        copy.set("--data-dir", &old.display().to_string());
+        let address = free_address()?;
+        copy.set("--listen-client-urls", &format!("http://{address}"));
+        copy.set("--listen-peer-urls", &format!("http://{}", free_address()?));
+        copy.client = Client::new(&address.to_string());
+        if is_recovered {
+            let (data, keys) = (old.display().to_string(), copy.key_flag().context("the member has keys")?);
+            programs::run_quorate(&["recover", &data, "--yes", "--bump-revision=1000", &keys])?;
+        }
+        copy.start().await?;
+        // Production saves its next confirmation after the copy has begun.
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        wait_saved_by(&cluster).await?;
+        cluster.kill_all()?;
+        copy.client.set("k", "copy").await?;
+        let asked = std::time::UNIX_EPOCH.elapsed()?.as_secs_f64();
+        let metric = "quorate_backup_changes_saved_until_timestamp_seconds";
+        eventually("the copy has saved its write", async || Ok(copy.client.metric(metric)? > asked)).await?;
+        copy.kill()?;
+        cluster.start_all().await?;
+        write(&cluster, "production").await?;
+        assert_eq!(cluster.metric("quorate_backup_refused")?, 0.0);
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn an_old_disk_raises_the_alarm() -> Result<()> {
     for has_successor in [false, true] {

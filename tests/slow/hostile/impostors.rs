@@ -103,8 +103,7 @@ async fn a_clone_of_a_running_member_is_rejected() -> Result<()> {
     for option in ["--listen-client-urls", "--listen-peer-urls"] {
         clone.set(option, &format!("http://{}", free_address()?));
     }
-    // The copy is a clone at first, and an old copy once the member has confirmed its log.
-    clone.start_failing(&["copy of", "`quorate member add`"]).await?;
+    clone.start_failing(&["copy of", "do not remove this ID", "`quorate member add`"]).await?;
     fixture.restart_unharmed(2).await?;
     fixture.check_unharmed(ALL).await
 }
@@ -112,10 +111,11 @@ async fn a_clone_of_a_running_member_is_rejected() -> Result<()> {
 /// The copy lacks later votes and acknowledged entries. Other members must know that after restarts, too.
 #[tokio::test]
 async fn a_member_with_an_old_copy_of_its_data_is_rejected_at_every_start() -> Result<()> {
-    let mut fixture = Fixture::start(3, &["--log-level=debug"]).await?;
+    let mut fixture = Fixture::start(3, &[]).await?;
     let mut old = copy_third(&mut fixture).await?;
     fixture.put_many(0, 50, 100).await?;
-    fixture.members[2].wait_logged(&["confirmed the end of the log"]).await?;
+    // The others need a heartbeat to learn that the member has these writes.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     fixture.members[2].kill()?;
     for restarted in [None, None, Some(0), Some(1)] {
         if let Some(restarted) = restarted {

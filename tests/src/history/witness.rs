@@ -113,6 +113,7 @@ fn translate<'a>(entries: impl Iterator<Item = &'a LogEntry>, records: &[Record]
         let op = match &command {
             Command::Publish(_)
             | Command::ConfirmLog(_)
+            | Command::Superseded(_)
             | Command::Lineage(_)
             | Command::AnnounceLevel(_)
             | Command::FinalizeUpgrade(_)

@@ -117,7 +117,12 @@ impl Local {
     pub fn follower() -> Self {
         let settings = MemberSettings { request_timeout: Duration::from_millis(5), ..settings() };
         let mut host = Host::open(&[MEMBER, OTHER], &[], settings);
-        let heartbeat = RaftMessage::Heartbeat { commit: LogIndex(0), round: 0, replicated: LogIndex(0) };
+        let heartbeat = RaftMessage::Heartbeat {
+            commit: Default::default(),
+            receipts: Default::default(),
+            round: 0,
+            replicated: LogIndex(0),
+        };
         let message = Message::Raft(heartbeat);
         host.process(Input::Log(LogInput::Peer(Envelope {
             from: OTHER,

@@ -1,5 +1,4 @@
-//! The evidence with which a member tells a process with data to stop. The hello behind it may be outdated, so the
-//! process checks the evidence against its own log.
+//! The evidence with which a process with data is told to stop.
 
 use crate::types::{LogId, MemberId};
 use alloc::{format, string::String};
@@ -17,8 +16,10 @@ pub enum Dismissal {
     /// A survivor has continued alone, with a log that ended at this entry.
     LeftBehind(LogId),
     /// The cluster began empty, and this founder has never started in it, because it has the data of an earlier one.
-    /// A member finds this evidence itself, see [`super::Roster::yields_to`].
+    /// A member finds this evidence itself, see [`super::Roster::dismissal_by`].
     FoundedBeside(MemberId),
+    /// This member belongs to a restored cluster that has replaced that of the process. A member finds this itself, too.
+    BeforeRestore(MemberId),
 }
 
 impl Dismissal {
@@ -28,9 +29,10 @@ impl Dismissal {
         let old_copy = |evidence: &str| {
             format!(
                 "member {member} runs on an old copy of its data directory: {evidence}. Restore the newest data \
-                 directory, or run `quorate member remove {member}` and `quorate member add` (not with --auto-join), and start the \
-                 member with an empty data directory (and an empty --wal-dir). If most members say this, keep all \
-                 data, and run `quorate recover` on a member that does not"
+                 directory, or run `quorate status` at another member. If that one has a leader, run `quorate member \
+                 remove {member}` and `quorate member add` (not with --auto-join), move the data directory (and \
+                 --wal-dir) away, and start the member. Without a leader, this data may be the last copy: keep the \
+                 data of all members, and compare it with `quorate recover`"
             )
         };
         match self {
@@ -39,14 +41,20 @@ impl Dismissal {
             }
             Self::OldIncarnation => old_copy("the cluster has seen a later start of this member"),
             Self::Cloned => format!(
-                "another process is already connected as member {member}. Never start a copy of a data directory: \
-                 run `quorate member add` (not with --auto-join), and start the new member with an empty one"
+                "another process is already connected as member {member}. Never start a copy of a data directory, \
+                 and do not remove this ID, which belongs to the original: run `quorate member add` (not with --auto-join), and start the new member with an empty one"
             ),
             Self::LeftBehind(end) => format!(
                 "member {member} was left behind: another member has continued alone from entry {}, and may lack \
                  later writes. To keep them, run `quorate snapshot save FILE --data-dir DIRECTORY`. Then add this \
                  member again, with an empty data directory (and an empty --wal-dir)",
                 end.index
+            ),
+            Self::BeforeRestore(caller) => format!(
+                "member {member} has data from before a restore: member {caller} of the restored cluster has a leader, \
+                 and calls this address. To keep later writes of this data, run `quorate snapshot save FILE --data-dir \
+                 DIRECTORY`. Then move the data directory (and --wal-dir) away, and replace this member in the \
+                 restored cluster. To return to this data instead, stop the restored cluster"
             ),
             Self::FoundedBeside(founder) => format!(
                 "member {member} has founded an empty cluster, but member {founder} of its --initial-cluster has the \

@@ -1,18 +1,15 @@
 //! The members of the cluster, as one member knows them.
 
-use super::PeerIdentity;
+use super::{Dismissal, PeerIdentity};
 use crate::cluster::lineage::Lineage;
-use crate::command::{Command, ConfirmedLog, Member, decode_command};
+use crate::command::{Command, Member, decode_command};
+use crate::history::{Relation, compare};
 use crate::machine::View;
 use crate::storage::StateReader;
 use crate::types::entry::{Configuration, Payload};
-use crate::types::{ClusterId, LineageId, LogId, MemberId};
+use crate::types::{ClusterId, LineageId, MemberId};
 use crate::wal::Recovered;
-use alloc::{
-    collections::{BTreeMap, BTreeSet},
-    string::String,
-    vec::Vec,
-};
+use alloc::{collections::BTreeSet, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 /// The facts that members have announced about themselves through the log. Unapplied entries count too,
@@ -21,8 +18,6 @@ use serde::{Deserialize, Serialize};
 pub struct Announced {
     /// Members that have published their name, so they have run.
     pub started: BTreeSet<MemberId>,
-    /// See [`ConfirmedLog`].
-    pub confirmed: BTreeMap<MemberId, LogId>,
     /// The lineage of the log. The state may still have none, or that of an ancestor.
     pub lineage: Option<LineageId>,
 }
@@ -81,18 +76,11 @@ impl Announced {
         let mut announced = Self { lineage: log.planner.lineage(), ..Self::default() };
         for entry in &log.entries {
             let Payload::Command { command, .. } = &entry.payload else { continue };
-            match decode_command(command) {
-                Ok(Command::Publish(attributes)) => drop(announced.started.insert(attributes.member)),
-                Ok(Command::ConfirmLog(confirmed)) => announced.confirm(confirmed),
-                _ => {}
+            if let Ok(Command::Publish(attributes)) = decode_command(command) {
+                announced.started.insert(attributes.member);
             }
         }
         announced
-    }
-
-    fn confirm(&mut self, ConfirmedLog { member, last }: ConfirmedLog) {
-        let confirmed = self.confirmed.entry(member).or_default();
-        *confirmed = last.max(*confirmed);
     }
 }
 
@@ -100,13 +88,9 @@ impl Roster {
     /// The members according to the state and to the log that this process found at its start.
     #[must_use]
     pub fn new<R: StateReader>(view: &View<R>, logged: &Announced) -> Self {
-        let mut announced = logged.clone();
-        for (member, last) in view.confirmed_logs() {
-            announced.confirm(ConfirmedLog { member: *member, last: *last });
-        }
         Self {
             members: view.members(),
-            announced,
+            announced: logged.clone(),
             removed: view.removed().clone(),
             lineage: Lineage { id: logged.lineage.or(view.lineage().id), ..view.lineage().clone() },
             has_only_founders: view.has_only_founders(),
@@ -140,14 +124,39 @@ impl Roster {
     pub fn doubts(&self, own: MemberId, peer: &PeerIdentity) -> Option<bool> {
         let may_be_wiped = peer.fresh && self.has_started(peer.member);
         let is_informed = !self.awaits_state && self.lists(own);
-        is_informed.then(|| may_be_wiped || self.lacks_confirmed(peer.member, peer.log_end))
+        is_informed.then_some(may_be_wiped)
+    }
+
+    /// The reason for the member `own` to stop, if the hello of a rejected caller has one.
+    #[must_use]
+    pub fn dismissal_by(
+        &self,
+        own: MemberId,
+        caller: &PeerIdentity,
+        peer_urls: &[String],
+    ) -> Option<Dismissal> {
+        if self.yields_to(own, caller, peer_urls) {
+            return Some(Dismissal::FoundedBeside(caller.member));
+        }
+        self.is_replaced_by(caller, peer_urls).then_some(Dismissal::BeforeRestore(caller.member))
+    }
+
+    /// Whether a restored cluster with a leader has taken over the addresses of this one: it calls this member, from the
+    /// address of another one. A snapshot file does not name its lineage.
+    fn is_replaced_by(&self, caller: &PeerIdentity, peer_urls: &[String]) -> bool {
+        let has_address = |member: &Member| member.peer_urls.iter().any(|url| peer_urls.contains(url));
+        caller.has_leader
+            && caller
+                .restored
+                .is_some_and(|fork| fork.parent.is_none_or(|parent| self.lineage.id == Some(parent)))
+            && caller.lineage.is_some_and(|theirs| compare(&self.lineage, &theirs) == Relation::Unrelated)
+            && self.members.iter().any(has_address)
     }
 
     /// Whether the member `own` must stop, because its cluster was founded by mistake. The caller has the data of
     /// another cluster that lists this member's address, and runs at the address of a founder that never started here.
     /// An added member proves nothing, because it often still has an old disk.
-    #[must_use]
-    pub fn yields_to(&self, own: MemberId, caller: &PeerIdentity, peer_urls: &[String]) -> bool {
+    fn yields_to(&self, own: MemberId, caller: &PeerIdentity, peer_urls: &[String]) -> bool {
         let is_absent = |founder: &Member| {
             !self.has_started(founder.id) && founder.peer_urls.iter().any(|url| peer_urls.contains(url))
         };
@@ -168,27 +177,12 @@ impl Roster {
     pub(super) fn has_other_lineage(&self, peer: &PeerIdentity) -> bool {
         let member = &peer.member;
         match (self.lineage.id, peer.lineage) {
-            (Some(ours), Some(theirs)) => ours != theirs,
+            (Some(_), Some(theirs)) => compare(&self.lineage, &theirs) != Relation::Same,
             // A restore may repeat the ids of members that have long since run in this cluster.
-            (Some(_), None) => {
-                peer.is_imported
-                    && (self.began_empty
-                        || self.removed.contains(member)
-                        || self.announced.confirmed.contains_key(member))
-            }
+            (Some(_), None) => peer.is_imported && (self.began_empty || self.removed.contains(member)),
             (None, Some(_)) => self.is_imported && self.removed.contains(member),
             (None, None) => false,
         }
-    }
-
-    /// Whether a log with this end lacks entries that the member has confirmed.
-    #[must_use]
-    pub(super) fn lacks_confirmed(&self, member: MemberId, log_end: LogId) -> bool {
-        // A copy that was a majority on its own may have reached a later term.
-        self.announced
-            .confirmed
-            .get(&member)
-            .is_some_and(|last| log_end < *last || log_end.index < last.index)
     }
 
     /// Whether a joining process gets this list of members at once, without confirmation by a quorum. A

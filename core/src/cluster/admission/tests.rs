@@ -22,7 +22,6 @@ fn peer(incarnation: u64, process: u64) -> PeerIdentity {
         incarnation: Incarnation(incarnation),
         process,
         fresh: false,
-        log_end: entry(9),
         ..PeerIdentity::default()
     }
 }
@@ -49,29 +48,15 @@ fn decision_table_follows_the_rules() {
         for earlier in [E::None, E::Same, E::Answers, E::Before, E::After] {
             for (is_removed, has_own_id) in flags.into_iter().flat_map(|one| flags.map(|other| (one, other)))
             {
-                for bits in 0..8 {
-                    let [has_started, is_fresh, lacks_confirmed] = [1, 2, 4].map(|bit| bits & bit != 0);
-                    let facts = Facts {
-                        cluster,
-                        is_removed,
-                        has_own_id,
-                        has_started,
-                        is_fresh,
-                        lacks_confirmed,
-                        earlier,
-                    };
+                for bits in 0..4 {
+                    let [has_started, is_fresh] = [1, 2].map(|bit| bits & bit != 0);
+                    let facts = Facts { cluster, is_removed, has_own_id, has_started, is_fresh, earlier };
                     let verdict = facts.verdict();
                     let is_member = cluster == C::Ours && !is_removed && !has_own_id;
                     let has_lost_its_data = is_fresh && (has_started || earlier == E::After);
-                    let continues = earlier == E::Same && !lacks_confirmed && !has_lost_its_data;
-                    let succeeds =
-                        matches!(earlier, E::None | E::Before) && !has_lost_its_data && !lacks_confirmed;
+                    let continues = earlier == E::Same && !has_lost_its_data;
+                    let succeeds = matches!(earlier, E::None | E::Before) && !has_lost_its_data;
                     assert_eq!(verdict == V::Accepted, is_member && (continues || succeeds), "{facts:?}");
-                    assert_eq!(
-                        verdict == V::OldCopy,
-                        is_member && lacks_confirmed && !has_lost_its_data,
-                        "{facts:?}"
-                    );
                     // Only verdicts that waiting cannot change may end the process.
                     assert_eq!(verdict == V::Founder, cluster == C::OtherAtOurAddress, "{facts:?}");
                     assert_eq!(verdict == V::Removed, cluster == C::Ours && is_removed, "{facts:?}");
@@ -113,23 +98,27 @@ fn process_of_an_earlier_incarnation_is_rejected() {
     }
 }
 
-/// A process that was rejected starts again with a higher incarnation, and other members may have restarted.
 #[test]
-fn old_copy_is_rejected_at_every_start() {
-    let mut roster = roster(true);
-    let check = |roster: &Roster, incarnation: u64, log_end: LogId| {
-        admission().check(&PeerIdentity { log_end, ..peer(incarnation, 11) }, &[], roster, START)
+fn only_a_restored_cluster_with_a_leader_at_the_old_addresses_ends_an_old_disk() {
+    let member = Member {
+        id: MemberId(2),
+        name: "b".into(),
+        peer_urls: alloc::vec!["b".into()],
+        client_urls: Vec::new(),
+        is_learner: false,
     };
-    assert_eq!(check(&roster, 3, entry(7)), Ok(()));
-    roster.announced.confirmed.insert(MemberId(2), entry(8));
-    for incarnation in 3..9 {
-        let rejection = check(&roster, incarnation, entry(7)).unwrap_err();
-        assert_eq!(rejection, AdmissionError::Dismissed(MemberId(2), Dismissal::OldCopy(entry(8))));
-        assert!(rejection.to_string().contains("`quorate member remove 2`"), "{rejection}");
-    }
-    assert_eq!(check(&roster, 3, entry(8)), Ok(()), "the right data is back");
-    let self_elected = LogId { term: Term(3), index: LogIndex(5) };
-    assert_eq!(check(&roster, 3, self_elected), dismissed(Dismissal::OldCopy(entry(8))));
+    let mut old = Roster { members: alloc::vec![member], ..roster(true) };
+    old.lineage.id = Some(LineageId(1));
+    let ends = |parent: Option<u64>, has_leader, url: &str| {
+        let restored = Some(Fork { parent: parent.map(LineageId), revision: Default::default(), log: None });
+        let caller = PeerIdentity { lineage: Some(LineageId(2)), restored, has_leader, ..peer(1, 1) };
+        old.dismissal_by(MemberId(1), &caller, &[url.into()]) == Some(Dismissal::BeforeRestore(MemberId(2)))
+    };
+    assert_eq!([ends(Some(1), true, "b"), ends(None, true, "b")], [true; 2]);
+    assert_eq!(
+        [ends(Some(7), true, "b"), ends(Some(1), false, "b"), ends(Some(1), true, "drill")],
+        [false; 3]
+    );
 }
 
 #[test]
@@ -191,7 +180,7 @@ fn only_an_empty_cluster_yields_to_data_at_the_address_of_an_absent_founder() {
     empty.lineage.id = Some(LineageId(1));
     let yields = |roster: &Roster, lineage, url: &str| {
         let caller = PeerIdentity { lineage: Some(LineageId(lineage)), ..peer(1, 1) };
-        roster.yields_to(MemberId(1), &caller, &[url.into()])
+        roster.dismissal_by(MemberId(1), &caller, &[url.into()]).is_some()
     };
     assert_eq!(
         [yields(&empty, 2, "2"), yields(&empty, 1, "2"), yields(&empty, 2, "9")],

@@ -28,7 +28,7 @@ pub enum Task {
     /// Enable authentication, with the users of `--users-file`.
     CreateUsers,
     /// The state is current and names this member. This task comes once.
-    ConfirmLog,
+    Announced,
     /// Ask for a vote. A learner rejects most requests, so clients must not choose this member yet.
     Graduate,
     /// A leader runs its backup, and a follower asks its leader. Call [`Readiness::on_backup_checked`] once the backup
@@ -110,7 +110,7 @@ impl Readiness {
                 return Task::CreateUsers;
             }
             self.is_announced = true;
-            return Task::ConfirmLog;
+            return Task::Announced;
         }
         if self.duties.graduates && view.configuration().learners.contains(&member) {
             return Task::Graduate;

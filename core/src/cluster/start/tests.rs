@@ -157,15 +157,16 @@ fn command(member: u64) -> Payload {
 }
 
 #[test]
-fn state_is_compared_with_the_log_by_index_and_term() {
+fn state_is_compared_with_the_log_by_index_term_and_chain() {
     let log = log(&[1, 2], vec![command(1), command(1)]);
-    let at = |term, index| Some(LogId { term: Term(term), index: LogIndex(index) });
+    let at = |term, index| Some(Mark::from(LogId { term: Term(term), index: LogIndex(index) }));
     for (applied, expected) in [
         (None, StateFound::Empty),
         (at(0, 0), StateFound::Empty),
         (at(1, 2), StateFound::Fitting),
         (at(2, 4), StateFound::Fitting),
         (at(3, 4), StateFound::Foreign),
+        (at(2, 4).map(|mark| Mark { chain: crate::history::Chain(7), ..mark }), StateFound::Foreign),
         (at(2, 5), StateFound::Ahead),
     ] {
         assert_eq!(StateFound::of(Ok(applied), Some(&log)), expected, "{applied:?}");

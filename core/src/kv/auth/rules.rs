@@ -194,6 +194,7 @@ impl Auth {
             | Command::Alarm(_)
             | Command::Publish(_)
             | Command::ConfirmLog(_)
+            | Command::Superseded(_)
             | Command::AnnounceLevel(_)
             | Command::V2(_)
             | Command::V2Guarded(_)

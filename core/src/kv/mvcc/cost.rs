@@ -51,6 +51,7 @@ pub(crate) fn cost<R: StateReader>(store: &Store<R>, command: &Command, older: O
         | Command::Alarm(_)
         | Command::Publish(_)
         | Command::ConfirmLog(_)
+        | Command::Superseded(_)
         | Command::AnnounceLevel(_)
         | Command::FinalizeUpgrade(_)
         | Command::Import(_) => 0,

@@ -22,11 +22,11 @@ impl LogHalf {
         }
     }
 
-    /// Raises a kind of CORRUPT. No single member is at fault, so the alarm names none, as in etcd. No key
+    /// Raises CORRUPT. No single member is at fault, so the alarm names none, as in etcd. No key
     /// changes until an operator has acted.
-    pub(super) fn raise_for_cluster(&mut self, now: Now, kind: AlarmKind, out: &mut Vec<LogEffect>) {
+    pub(super) fn raise_corrupt(&mut self, now: Now, out: &mut Vec<LogEffect>) {
         let request = self.next_request();
-        self.raise(now, request, Alarm { member: MemberId(0), kind }, out);
+        self.raise(now, request, Alarm { member: MemberId(0), kind: AlarmKind::Corrupt }, out);
     }
 
     fn raise(&mut self, now: Now, request: RequestId, alarm: Alarm, out: &mut Vec<LogEffect>) {

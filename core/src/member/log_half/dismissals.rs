@@ -1,10 +1,9 @@
-//! Decides whether this process obeys a [`Dismissal`], and whether its cluster has gone back in time.
+//! Decides whether this process obeys a [`Dismissal`].
 
 use super::LogHalf;
 use crate::cluster::admission::Dismissal;
-use crate::command::AlarmKind;
 use crate::member::io::{LogEffect, MemberEvent};
-use crate::types::{LogId, MemberId, Monotonic, Now};
+use crate::types::{Monotonic, Now};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -19,11 +18,11 @@ const PAUSE_TIMEOUTS: u32 = 2;
 pub(super) struct Streak(Option<[Monotonic; 2]>);
 
 impl Streak {
-    fn running(self, now: Monotonic, timeout: Duration) -> Option<[Monotonic; 2]> {
+    pub(super) fn running(self, now: Monotonic, timeout: Duration) -> Option<[Monotonic; 2]> {
         self.0.filter(|[_, last]| now.since(*last) < timeout * PAUSE_TIMEOUTS)
     }
 
-    fn extend(&mut self, now: Monotonic, timeout: Duration) {
+    pub(super) fn extend(&mut self, now: Monotonic, timeout: Duration) {
         self.0 = Some([self.running(now, timeout).map_or(now, |[first, _]| first), now]);
     }
 
@@ -36,18 +35,15 @@ impl Streak {
 impl LogHalf {
     pub(super) fn on_dismissal(&mut self, now: Now, dismissal: Dismissal, out: &mut Vec<LogEffect>) {
         let last = self.consensus.last();
-        // A later term proves nothing, because a copy may have elected itself.
-        let has = |entry: LogId| {
-            entry.index <= last.index
-                && self.consensus.term_at(entry.index).is_none_or(|term| term == entry.term)
-        };
         match dismissal {
-            Dismissal::OldCopy(acknowledged) if has(acknowledged) => {}
             Dismissal::Cloned if !self.stays_cloned(now) => {}
             Dismissal::OldCopy(_)
             | Dismissal::OldIncarnation
             | Dismissal::Cloned
             | Dismissal::FoundedBeside(_) => self.stop_outdated(dismissal, out),
+            // With a leader, this cluster is alive, and it is the restored one that must stop.
+            Dismissal::BeforeRestore(_) if self.consensus.status().leader.is_some() => {}
+            Dismissal::BeforeRestore(_) => out.push(LogEffect::Fatal(dismissal.explain(self.member))),
             // By the rule of elections (Raft §5.4.1), the survivor has every committed entry of this log.
             Dismissal::LeftBehind(kept) if last <= kept => self.is_removed = true,
             Dismissal::LeftBehind(_) => out.push(LogEffect::Fatal(dismissal.explain(self.member))),
@@ -71,28 +67,5 @@ impl LogHalf {
     pub fn may_be_clone(&self, now: Monotonic) -> bool {
         let timeout = self.consensus.election_timeout();
         self.cloned.length(now, timeout) > timeout
-    }
-
-    pub(super) fn on_outdated_leader(&mut self, now: Now, peer: MemberId, out: &mut Vec<LogEffect>) {
-        self.outdated_leader.extend(now.monotonic, self.consensus.election_timeout());
-        let reason = "the leader lacks committed entries, so it runs on an old disk. Keep the data of all members, \
-                      and run `quorate status` at the leader";
-        out.push(LogEffect::Event(MemberEvent::InvalidMessage { peer, reason }));
-    }
-
-    /// A single message must not stop all writes. A follower never sees the alarm, so it repeats its proposal.
-    pub(super) fn report_outdated_leader(&mut self, now: Now, out: &mut Vec<LogEffect>) {
-        let timeout = self.consensus.election_timeout();
-        if self.outdated_leader.length(now.monotonic, timeout) > timeout {
-            self.outdated_leader = Streak::default();
-            self.raise_superseded(now, out);
-        }
-    }
-
-    /// Without a leader, the proposal would wait, and could commit after the other cluster has gone.
-    pub(super) fn raise_superseded(&mut self, now: Now, out: &mut Vec<LogEffect>) {
-        if self.is_open && self.consensus.status().leader.is_some() {
-            self.raise_for_cluster(now, AlarmKind::Superseded, out);
-        }
     }
 }

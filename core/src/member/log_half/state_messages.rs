@@ -1,8 +1,8 @@
 //! The log half's handling of messages from the state half.
 
 use super::LogHalf;
-use crate::command::AlarmKind;
 use crate::consensus::ConsensusInput;
+use crate::history::Fork;
 use crate::member::io::{LogEffect, ToLogHalf};
 use crate::types::Now;
 use alloc::vec::Vec;
@@ -46,8 +46,9 @@ impl LogHalf {
                     self.step_consensus(now, ConsensusInput::AskForState { first }, out);
                 }
             }
-            ToLogHalf::Undecided => self.raise_for_cluster(now, AlarmKind::Corrupt, out),
-            ToLogHalf::OutdatedLeader(peer) => self.on_outdated_leader(now, peer, out),
+            ToLogHalf::Undecided => self.raise_corrupt(now, out),
+            ToLogHalf::OutdatedLeader(peer) => self.on_fork(now, Fork::OutdatedLeader(peer), out),
+            ToLogHalf::History(history) => self.on_history(now, history, out),
             ToLogHalf::FeatureLevel { cluster, due } => self.on_feature_level(now, cluster, due, out),
             ToLogHalf::Oversized(snapshot) => self.disk.memory.on_oversized(now.monotonic, *snapshot),
             ToLogHalf::Installable(installable) => {

@@ -354,9 +354,9 @@ impl<R: StateReader> Incoming<R> {
             Err(failed) if allowance.is_exceeded() => return self.decline(now, &failed, out),
             Err(failed) => return self.reject(now, format!("cannot open the received state: {failed}"), out),
         };
-        let Snapshot { last, ref configuration, .. } = transfer.snapshot;
+        let Snapshot { history, configuration, .. } = &transfer.snapshot;
         let installable = Installable {
-            last,
+            last: history.end.mark,
             configuration: configuration.clone(),
             time: machine.time(),
             state,

@@ -39,7 +39,7 @@ impl<R: StateReader> StateHalf<R> {
             ToStateHalf::StopSnapshot(to) => self.outgoing.stop(to, out),
             ToStateHalf::Snapshot { from, message } => match message {
                 // This state may be the last copy of acknowledged writes, and no log is left to compare.
-                SnapshotMessage::Offer(snapshot) if self.machine.is_forgotten_by(&snapshot) => {
+                SnapshotMessage::Offer(snapshot) if self.machine.is_forked_from(&snapshot) => {
                     out.push(StateEffect::Log(ToLogHalf::OutdatedLeader(from)))
                 }
                 SnapshotMessage::Offer(snapshot) => {
@@ -64,6 +64,9 @@ impl<R: StateReader> StateHalf<R> {
                 SnapshotMessage::Lost { .. } => unreachable!("the log half turns this message into `Want`"),
             },
             ToStateHalf::Install { last, write } => self.incoming.on_install(last, write),
+            ToStateHalf::ShowHistory => {
+                out.push(StateEffect::Log(ToLogHalf::History(self.machine.view().outline().clone())))
+            }
             ToStateHalf::DropUnfinished => self.incoming.drop_unfinished(now, out),
             ToStateHalf::NotInstalled => self.incoming.on_not_installed(out),
             ToStateHalf::Apply { .. }

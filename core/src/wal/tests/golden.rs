@@ -1,6 +1,7 @@
 //! The bytes on disk. They must never change without a new format version.
 
 use super::*;
+use crate::history::{Chain, Mark, Receipts};
 use crate::wal::record::{LogPosition, ReadRecord, SegmentTag, encode, preamble};
 use alloc::{collections::BTreeSet, format};
 
@@ -43,6 +44,9 @@ fn every_record_kind_keeps_its_bytes() {
         commit: LogIndex(299),
     };
     let request = RequestId { member: MemberId(0xb), incarnation: Incarnation(2), sequence: 7 };
+    let mark = Mark::new(id, Chain(0xc4a1));
+    let mut receipts = Receipts::default();
+    receipts.raise(MemberId(2), mark);
     let records = [
         Record::SegmentHeader(header),
         Record::Incarnation(Incarnation(2)),
@@ -62,10 +66,14 @@ fn every_record_kind_keeps_its_bytes() {
         Record::Commit(LogIndex(299)),
         Record::TornTail { segment: SegmentId(4), offset: 0x1f08 },
         Record::Idle,
-        Record::Install { last: id, state: StateNumber(2) },
+        Record::InstallWithoutChain { last: id, state: StateNumber(2) },
         Record::State(StateNumber(2)),
         Record::Identity(identity()),
         Record::Lineage(crate::types::LineageId(0xc)),
+        Record::Entry(Entry { id, payload: Payload::Begin(0xbe61) }),
+        Record::Install { last: mark, state: StateNumber(2) },
+        Record::Chain(mark.chain),
+        Record::Receipts(receipts),
     ];
     let text: Vec<String> = records.iter().map(|record| format!("{record:?}\n{}", encoded(record))).collect();
     insta::assert_snapshot!(text.join("\n\n"));
@@ -85,7 +93,7 @@ fn every_error_names_the_file_and_the_next_step() {
     let damage = [
         WalDamage::Corrupt { segment, offset: 4608, what: "there is no complete record".into() },
         WalDamage::Missing { segment },
-        WalDamage::Newer { segment, offset: 0, version: 3 },
+        WalDamage::Newer { segment, offset: 0, version: 5 },
         WalDamage::Foreign { segment },
         WalDamage::Locked { segment },
         WalDamage::Empty,

@@ -27,7 +27,7 @@ impl Model {
             Record::Entry(entry) => self.entries.push(entry.clone()),
             Record::Truncate { from } => self.entries.retain(|entry| entry.id.index < *from),
             Record::Install { last, state } => {
-                self.before = *last;
+                self.before = last.id();
                 self.state = *state;
                 self.commit = self.commit.max(last.index);
                 self.entries.clear();
@@ -124,7 +124,7 @@ impl Life {
                 self.planner.install(last, state);
                 self.planner.release(last.index);
                 self.released = last.index;
-                self.pending.push(Record::Install { last, state });
+                self.pending.push(Record::Install { last: last.into(), state });
                 self.installed += 1;
             }
             6 => {

@@ -6,6 +6,7 @@ use super::{
     frame::{FrameReader, write_all},
     hello::{
         Channel, Hello, HelloReply, JOIN, JoinRequest, MAGIC, PROTOCOL, PeerRejection, QUESTION, Question,
+        rejection_of_version,
     },
     limits::{ANSWER_TIMEOUT, HELLO_TIMEOUT},
     link::Link,
@@ -17,7 +18,7 @@ use crate::{
     net::{Stream, slots::Slots, tls::CertificateRejection},
 };
 use quorate_core::{
-    cluster::{admission::Dismissal, auto_join::JoinReply},
+    cluster::auto_join::JoinReply,
     command::Member,
     storage::codec::{self, FrameError},
 };
@@ -103,14 +104,10 @@ async fn accept_hello(
         Ok(Ok(request)) => {
             return answer(transport, &mut stream, address, request, certificate).await.map(|()| None);
         }
-        Ok(Err(End::Frame(error @ FrameError::Version { .. }))) => {
-            // A newer release needs a reply that it can read.
-            let reason = format!(
-                "release {} cannot read the first message of this connection: {error}",
-                env!("CARGO_PKG_VERSION")
-            );
-            transport.close_with(&mut stream, HelloReply::Rejected(reason)).await?;
-            return Err(End::Frame(error));
+        Ok(Err(End::Frame(FrameError::Version { found, .. }))) => {
+            let (reason, reply) = rejection_of_version(found);
+            transport.close_with_bytes(&mut stream, &reply).await?;
+            return Err(End::Rejection(PeerRejection::Rejected(reason)));
         }
         Ok(Err(end)) => return Err(end),
         Err(_) => return Err(End::Foreign("no data received in time")),
@@ -133,10 +130,10 @@ async fn admit(transport: &Transport, hello: &Hello) -> Result<(), PeerRejection
     let admitted = transport.admit(&hello.from, &hello.peer_urls);
     if let Err(error) = &admitted {
         let roster = (settings.roster)();
-        if roster.yields_to(settings.member, &hello.from, &hello.peer_urls) {
-            (settings.deliver)(PeerEvent::Dismissed(Dismissal::FoundedBeside(hello.from.member))).await;
+        if let Some(dismissal) = roster.dismissal_by(settings.member, &hello.from, &hello.peer_urls) {
+            (settings.deliver)(PeerEvent::Dismissed(dismissal)).await;
         } else if hello.supersedes(settings.member, &roster, error) {
-            (settings.deliver)(PeerEvent::Superseded).await;
+            (settings.deliver)(PeerEvent::Superseded(hello.from.member)).await;
         }
     }
     hello.check(settings.cluster, settings.member, admitted)

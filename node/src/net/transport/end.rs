@@ -1,6 +1,6 @@
 //! The reasons why a connection between members ends, or does not begin.
 
-use super::hello::{HelloReply, PeerRejection};
+use super::hello::{HelloReply, MIXED_WITH_FIRST_CANDIDATE, PeerRejection};
 use crate::net::tls::CertificateRejection;
 use quorate_core::{cluster::admission::REMOVED, storage::codec::FrameError};
 use std::{io, time::Duration};
@@ -13,7 +13,10 @@ pub(super) enum End {
     Certificate(#[from] CertificateRejection),
     #[error("connection closed")]
     Closed,
-    #[error("{0}")]
+    #[error("{}", match .0 {
+        FrameError::Version { found: 1, .. } => MIXED_WITH_FIRST_CANDIDATE.into(),
+        error => error.to_string(),
+    })]
     Frame(FrameError),
     #[error("{0}")]
     Rejection(PeerRejection),

@@ -202,8 +202,12 @@ mod tests {
 
     #[test]
     fn the_encoding_of_frames_is_stable() {
-        let heartbeat =
-            Message::Raft(RaftMessage::Heartbeat { commit: LogIndex(4), replicated: LogIndex(5), round: 6 });
+        let heartbeat = Message::Raft(RaftMessage::Heartbeat {
+            commit: quorate_core::history::Mark { index: LogIndex(4), ..Default::default() },
+            receipts: Default::default(),
+            replicated: LogIndex(5),
+            round: 6,
+        });
         insta::assert_snapshot!(hex(&encoded(&Frame::Ping(Duration::from_secs(1)))), @"040000000879808601000100");
         insta::assert_snapshot!(hex(&encoded(&message(heartbeat))), @"0a00000015ebd3aa01010102030007040605");
         insta::assert_snapshot!(hex(&encoded(&Frame::Leave(HelloReply::Banned("no".into())))), @"060000008da1a273010202026e6f");

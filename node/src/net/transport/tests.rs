@@ -62,7 +62,6 @@ async fn peer_with_roster(member: u64, fresh: bool, silence: Duration, roster: R
         incarnation: Incarnation(1),
         process: member,
         fresh: Arc::new(AtomicBool::new(fresh)),
-        own_log: Arc::new(Mutex::new(OwnLog::new(MemberId(member), LogId::default(), Clock.now().monotonic))),
         ping_interval: Duration::from_millis(50),
         silence,
         deliver: Arc::new(move |event| {
@@ -119,7 +118,8 @@ fn heartbeat(from: u64, to: u64, round: u64) -> Envelope {
         to: MemberId(to),
         term: Term(1),
         message: Message::Raft(RaftMessage::Heartbeat {
-            commit: LogIndex(0),
+            commit: Default::default(),
+            receipts: Default::default(),
             replicated: LogIndex(0),
             round,
         }),
@@ -313,14 +313,6 @@ async fn a_member_that_gets_its_state_rejects_a_wiped_peer_that_is_connected() {
     let announced = Announced { started: [MemberId(1)].into(), ..Announced::default() };
     let rejection = rejection_after_the_state_arrives(true, announced).await;
     assert!(matches!(rejection, PeerEvent::Banned(_)), "{rejection:?}");
-}
-
-#[tokio::test]
-async fn a_member_that_gets_its_state_rejects_an_old_copy_that_is_connected() {
-    let last = LogId { term: Term(2), index: LogIndex(9) };
-    let announced = Announced { confirmed: [(MemberId(1), last)].into(), ..Announced::default() };
-    let rejection = rejection_after_the_state_arrives(false, announced).await;
-    assert_eq!(rejection, PeerEvent::Dismissed(Dismissal::OldCopy(last)));
 }
 
 #[tokio::test]
@@ -643,15 +635,18 @@ async fn a_peer_of_another_cluster_is_rejected_with_the_reason() {
 }
 
 #[tokio::test]
-async fn a_newer_protocol_is_rejected_with_a_readable_reply() {
+async fn another_protocol_is_rejected_with_a_reply_that_its_sender_can_read() {
     let mut b = peer(2, false, &[]).await;
     b.serve();
-    let mut bytes = MAGIC.to_vec();
-    codec::encode(PROTOCOL + 1, &"a hello of another form", &mut bytes);
-    let bytes = read_all(connect(&b, &bytes).await).await;
-    let (reply, _) = codec::decode::<HelloReply>(1, &bytes, 4_096).unwrap();
-    let HelloReply::Rejected(reason) = reply else { panic!("the connection was accepted") };
-    assert!(reason.contains("format version 2 is newer than 1"), "{reason}");
+    for (sent, read, words) in [(3, PROTOCOL, "format version 3 is newer than 2"), (1, 1, "stop all members")]
+    {
+        let mut bytes = MAGIC.to_vec();
+        codec::encode(sent, &"a hello of another form", &mut bytes);
+        let bytes = read_all(connect(&b, &bytes).await).await;
+        let (reply, _) = codec::decode::<HelloReply>(read, &bytes, 4_096).unwrap();
+        let HelloReply::Rejected(reason) = reply else { panic!("the connection was accepted") };
+        assert!(reason.contains(words), "{reason}");
+    }
 }
 
 #[tokio::test]

@@ -91,7 +91,7 @@ fn command(index: u64, command: &Command) -> Entry {
 
 fn command_through(member: MemberId, index: u64, command: &Command) -> Entry {
     let request = RequestId { member, incarnation: Incarnation(1), sequence: index };
-    let id = LogId { term: Term(2), index: LogIndex(index) };
+    let id = quorate_core::types::LogId { term: Term(2), index: LogIndex(index) };
     Entry { id, payload: Payload::Command { request, command: encode_command(command) } }
 }
 
@@ -308,7 +308,7 @@ fn a_missing_snapshot_is_requested_again() {
     let home = tempfile::tempdir().unwrap();
     let directory = open(home.path());
     let mut planner = recover(&directory, &flags("one"), MemoryBudget::default()).unwrap().log.planner;
-    planner.install(LogId { term: Term(2), index: LogIndex(90) }, StateNumber(1));
+    planner.install(quorate_core::types::LogId { term: Term(2), index: LogIndex(90) }, StateNumber(1));
     write_and_stop(&directory, planner, &[]);
     let recovery = recover(&directory, &flags("one"), MemoryBudget::default()).unwrap();
     assert!(recovery.machine.is_diverged() && directory.states().path(StateNumber(1)).exists());

@@ -16,7 +16,8 @@ use crate::{
 };
 use anyhow::{Result, ensure};
 use quorate_core::{
-    cluster::backup::{self, Branch, Refusal},
+    cluster::backup::{self, Branch, Refusal, Trail},
+    history::Outline,
     kv::mvcc::KeyValueRef,
     types::{Revision, WallMs},
 };
@@ -28,12 +29,10 @@ use quorate_web::proto::etcdserverpb::{
 use std::{collections::BTreeSet, sync::Arc};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// If the last saved change is compacted, this many created keys and this many modified keys are compared.
+/// If the last saved change of etcd is compacted, this many created keys and this many modified keys are compared.
 const COMPARED_KEYS: i64 = 16;
 /// A branch remembers this many owners. The flags of the members change as a cluster grows.
 const OWNERS_MAX: usize = 16;
-/// A cluster has lacked only changes without a revision. Its count can catch up, so no comparison ends this dispute.
-const LASTING_DISPUTE: Name = Name::Disputed(WallMs(u64::MAX));
 
 #[derive(Debug, thiserror::Error)]
 #[error("{1}")]
@@ -65,8 +64,10 @@ struct Found {
     tip: Option<Tip>,
     /// That of the newest readable object.
     readable: Tip,
-    /// The saved value of [`cluster::unversioned_changes`] that the cluster must have reached.
-    unversioned_changes: u64,
+    /// The trail that the cluster must continue, and the last revision that was saved with it.
+    trail: Option<(Trail, Revision)>,
+    /// All folders of its lineage.
+    siblings: Vec<History>,
     /// The reason why the data key of `own` cannot be decrypted.
     key_problem: Option<String>,
     fresh: Folder,
@@ -101,14 +102,15 @@ impl Found {
         let origin = store.origin(&own)?;
         let tip = newest.and_then(Result::ok).map(|body| body.tip);
         let readable = if tip.is_some() { tip } else { store.tip(&own)? };
-        // A recovery keeps the count of its parent. A restore may have chosen an earlier moment.
+        // A recovery keeps the log of its parent. A restore may have chosen an earlier moment.
         let mut recoveries = identity.lineage.recoveries();
         let parent =
             ancestor.filter(|history| recoveries.any(|fork| fork.parent == Some(history.folder.lineage)));
-        let counted = match parent {
+        let trail_of = |tip: Option<Tip>, history: &History| Some((tip?.trail?, history.last()));
+        let trail = match parent {
             _ if switched.is_some() => None,
-            Some(parent) if newest_name.is_none() => store.tip(parent)?,
-            _ => readable,
+            Some(parent) if newest_name.is_none() => trail_of(store.tip(parent)?, parent),
+            _ => trail_of(readable, &own),
         };
         let key = origin.key.map(|id| damage_of(store.data_key(id))).transpose()?;
         Ok(Self {
@@ -116,7 +118,8 @@ impl Found {
             origin,
             tip,
             readable: readable.unwrap_or_default(),
-            unversioned_changes: counted.map_or(0, |tip| tip.unversioned_changes),
+            trail,
+            siblings: histories.iter().filter(|history| history.folder.lineage == lineage).cloned().collect(),
             key_problem: key.and_then(Result::err),
             has_cluster_id: origins.iter().any(|origin| origin.identity.cluster == identity.cluster),
             code: format!("{:08x}", xxh3_64(format!("{lineage} {last}").as_bytes()) >> 32),
@@ -150,7 +153,10 @@ impl Backup<'_> {
                 .await
         };
         let revision = newest().await?;
-        if !Box::pin(self.may_continue(member, &identity, revision, &found)).await? {
+        let asked = Clock.now().wall;
+        let history =
+            if identity.is_etcd { None } else { self.ask(member, ANSWER_LIMIT, cluster::outline).await? };
+        if !Box::pin(self.may_continue(member, &identity, (revision, history.as_ref()), &found)).await? {
             found.own = History::new(found.fresh, Vec::new());
             found.tip = None;
         }
@@ -192,6 +198,7 @@ impl Backup<'_> {
             recorder.bytes = own.bytes_after(snapshot.base.time);
         }
         let now = Clock.now().wall;
+        recorder.note_history(history.as_ref(), recorder.time_at(asked), now);
         let saved =
             Some(next_tip.confirmed.time).filter(|time| !self.options.once && (1..=now.0).contains(&time.0));
         self.progress.borrow_mut().resume(&own, saved);
@@ -241,7 +248,7 @@ impl Backup<'_> {
         &self,
         member: &Channel,
         identity: &Identity,
-        revision: Revision,
+        (revision, history): (Revision, Option<&Outline>),
         found: &Found,
     ) -> Result<bool> {
         let options = self.options;
@@ -251,20 +258,9 @@ impl Backup<'_> {
         {
             return Ok(false);
         }
-        let mut has_last_change = self.has_last_change(member, revision, found).await?;
-        let mut mark = Name::Disputed(own.written());
-        if has_last_change != Some(false) {
-            let least = found.unversioned_changes;
-            if least > 0
-                && !identity.is_etcd
-                && self.ask(member, ANSWER_LIMIT, cluster::unversioned_changes).await? < least
-            {
-                has_last_change = Some(false);
-                mark = LASTING_DISPUTE;
-            } else if own.names().any(|name| name == LASTING_DISPUTE) {
-                has_last_change = None;
-            }
-        }
+        let trail = found.trail.zip(history);
+        let has_trail = trail.and_then(|((trail, last), history)| trail.is_part_of(history, last));
+        let has_last_change = backup::weigh(self.has_last_change(member, revision, found).await?, has_trail);
         let lineage = if found.is_switch { &found.origin.identity.lineage } else { &identity.lineage };
         let writer = backup::Writer { lineage, owner: options.owner, revision, has_last_change };
         let mut decision = backup::admit(&found.branches, &writer);
@@ -276,15 +272,23 @@ impl Backup<'_> {
             report(format_args!("{problem}; continuing in a new folder"));
             return Ok(false);
         }
-        // An old disk has the same lineage, and an empty etcd has its old ID, so only the keys can reveal them.
         if decision.is_ok() && has_last_change.is_none() && own.last() > Revision(1) {
-            match self.has_saved_keys(member, own.clone(), has_only_id).await {
-                Ok(Some(true)) => {}
-                Ok(Some(false)) => decision = Err(Refusal::Disputed),
-                Ok(None) => continues = !has_only_id,
-                Err(error) if has_only_id => return Err(error),
-                // The lineage is right, so a range that is too expensive must not stop the backup for ever.
-                Err(error) => report(format_args!("cannot compare the keys with the backup: {error:#}")),
+            // An empty etcd has its old ID, so only the keys can reveal it. Without a proof, nothing may be pruned.
+            match if has_only_id { self.has_saved_keys(member, own.clone()).await? } else { None } {
+                Some(true) => {}
+                Some(false) => decision = Err(Refusal::Disputed),
+                None => continues = false,
+            }
+        }
+        if let (Err(Refusal::WentBack), Some(((rival, _), history))) = (decision, trail) {
+            let siblings = found.siblings.clone();
+            let trails = self.with_store(move |store| store.trails(siblings.iter())).await?;
+            if trails.iter().any(|own| rival.is_of_copy(own, history)) {
+                let folder = self.store.show(own.folder);
+                report(format_args!(
+                    "a copy of this cluster has saved other changes in {folder}; continuing in a new folder"
+                ));
+                return Ok(false);
             }
         }
         let Err(refusal) = decision else { return Ok(continues) };
@@ -292,7 +296,7 @@ impl Backup<'_> {
             // The comparison proves nothing if another cluster has answered it.
             self.ask(member, ANSWER_LIMIT, async |member| cluster::revision_of(member, identity.id()).await)
                 .await?;
-            let folder = own.folder;
+            let (folder, mark) = (own.folder, Name::Disputed(own.written()));
             if !own.names().any(|name| name == mark)
                 && let Err(error) = self.with_store(move |store| store.mark(folder, mark)).await
             {
@@ -311,7 +315,7 @@ impl Backup<'_> {
                 format!("has the data of lineage {heir}, which has replaced this cluster")
             }
             Refusal::WentBack | Refusal::Disputed => format!(
-                "has revision {}, but the cluster has gone back in time or has started empty",
+                "has revision {}, but the cluster, at revision {revision}, has gone back in time or has started empty",
                 own.last()
             ),
         };
@@ -330,12 +334,7 @@ impl Backup<'_> {
 
     /// Whether the newest keys from before the end of the backup are in its last state. `None` if there is nothing to
     /// compare.
-    async fn has_saved_keys(
-        &self,
-        member: &Channel,
-        history: History,
-        has_only_id: bool,
-    ) -> Result<Option<bool>> {
+    async fn has_saved_keys(&self, member: &Channel, history: History) -> Result<Option<bool>> {
         let last = history.last();
         let mut keys = Vec::new();
         for (target, max_mod_revision) in [(SortTarget::Create, 0), (SortTarget::Mod, last.0)] {
@@ -352,7 +351,7 @@ impl Backup<'_> {
                 .await?;
             keys.append(&mut found.kvs);
         }
-        let Some(&snapshot) = history.snapshots.last().filter(|_| has_only_id || !keys.is_empty()) else {
+        let Some(&snapshot) = history.snapshots.last() else {
             return Ok(None);
         };
         let compared = self.with_store(move |store| {

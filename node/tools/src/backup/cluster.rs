@@ -16,6 +16,7 @@ use futures::future::join_all;
 use quorate_client::{proto::etcdserverpb::WatchCreateRequest, transport::WatchStream};
 use quorate_core::{
     cluster::lineage::Lineage,
+    history::Outline,
     types::{ClusterId, LeaseId, LineageId, Revision},
 };
 use quorate_web::proto::{
@@ -51,8 +52,8 @@ pub struct Unversioned {
     pub quota_revision: u64,
     /// TTLs in seconds.
     pub leases: BTreeMap<LeaseId, i64>,
-    /// See [`unversioned_changes`].
-    pub changes: u64,
+    /// `None` for etcd.
+    pub history: Option<Outline>,
     pub v2_index: u64,
     pub v2_rows: std::rc::Rc<BTreeMap<Bytes, Bytes>>,
 }
@@ -87,7 +88,7 @@ pub async fn require_one(client: &Client) -> Result<()> {
 /// Also returns the revision with all acknowledged writes. Afterwards, this member has applied them.
 pub async fn identify(member: Channel) -> Result<(Identity, Revision), Status> {
     let header = read_despite_alarm(member.clone(), only("\0")).await?.header.unwrap_or_default();
-    let (lineage, is_etcd) = match head(member).await {
+    let (lineage, is_etcd) = match head(member, false).await {
         Err(status) if status.code() == Code::Unimplemented => {
             (Lineage { id: Some(LineageId(header.cluster_id)), ..Lineage::default() }, true)
         }
@@ -97,8 +98,8 @@ pub async fn identify(member: Channel) -> Result<(Identity, Revision), Status> {
     Ok((Identity { lineage, cluster: ClusterId(header.cluster_id), is_etcd }, Revision(header.revision)))
 }
 
-async fn head(member: Channel) -> Result<ContentResponse, Status> {
-    let request = ContentRequest { only_lineage: true, ..ContentRequest::default() };
+async fn head(member: Channel, with_history: bool) -> Result<ContentResponse, Status> {
+    let request = ContentRequest { only_lineage: true, with_history, ..ContentRequest::default() };
     let mut responses = BackupClient::new(member).content(request).await?.into_inner();
     let head = responses.message().await?;
     responses.trailers().await.map(|_| head.unwrap_or_default())
@@ -106,13 +107,13 @@ async fn head(member: Channel) -> Result<ContentResponse, Status> {
 
 /// Whether a member of Quorate encrypts its data.
 pub async fn is_encrypted(member: Channel) -> Result<bool, Status> {
-    Ok(head(member).await?.is_encrypted)
+    Ok(head(member, false).await?.is_encrypted)
 }
 
-/// A number that rises with each acknowledged change of users, roles or v2 keys. etcd has none.
-pub async fn unversioned_changes(member: Channel) -> Result<u64, Status> {
+/// The history of a member of Quorate, with all acknowledged writes. `None` from a release that has none.
+pub async fn outline(member: Channel) -> Result<Option<Outline>, Status> {
     newest_revision(member.clone()).await?;
-    Ok(head(member).await?.changes)
+    Ok(serde_json::from_slice(&head(member, true).await?.history).ok())
 }
 
 /// As [`identify`], but a member of another lineage counts as unavailable.
@@ -159,13 +160,14 @@ pub async fn unversioned(
         known_index: known.v2_index,
         only_lineage: false,
         with_users,
+        with_history: true,
         known_quota_revision: known.quota_revision,
     };
     let mut pieces =
         BackupClient::new(member).max_decoding_message_size(usize::MAX).content(request).await?.into_inner();
     let head = pieces.message().await?.unwrap_or_default();
     let mut v2_rows = BTreeMap::new();
-    found.changes = head.changes;
+    found.history = serde_json::from_slice(&head.history).ok();
     found.leases.clear();
     while let Some(piece) = pieces.message().await? {
         found.leases.extend(piece.leases.into_iter().map(|lease| (LeaseId(lease.id), lease.ttl)));

@@ -9,6 +9,8 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use quorate_config::bucket_limits::PIECE_BYTES;
 use quorate_core::{
+    cluster::backup::Trail,
+    history::Outline,
     storage::codec,
     types::{Revision, WallMs},
 };
@@ -72,6 +74,17 @@ impl Recorder {
         self.time
     }
 
+    /// Notes the history that a linearizable read has found. `asked` is the [`Self::time_at`] of its start.
+    pub fn note_history(&mut self, history: Option<&Outline>, asked: WallMs, now: WallMs) {
+        let stamps = [asked.0, self.time_at(now).0];
+        self.tip.trail = history.map(|history| Trail::extend(self.tip.trail, history, stamps));
+    }
+
+    /// The time for a comparison with other runs. It is after all that this one has found in the place.
+    pub fn time_at(&self, now: WallMs) -> WallMs {
+        self.time.max(now)
+    }
+
     pub fn record(&mut self, revision: Revision, rows: Vec<(Bytes, Bytes)>, now: WallMs) -> Result<()> {
         ensure!(revision == self.last.next(), "revision {revision} follows revision {}", self.last);
         let change = (revision, digest(&rows));
@@ -133,7 +146,6 @@ impl Recorder {
         let has_new_quotas = found.quota_revision != known.quota_revision;
         let users =
             (!has_chain || found.status != known.status || has_new_quotas).then(|| found.users.clone());
-        self.tip.unversioned_changes = found.changes;
         self.known = found;
         if users.is_none() && leases.is_empty() && v2_rows.is_empty() {
             return;

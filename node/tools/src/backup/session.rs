@@ -187,6 +187,7 @@ impl Session<'_> {
     /// Records a sample, and confirms that the backup is current.
     async fn check(&self, round: usize) -> Result<()> {
         let asked = Clock.now().wall;
+        let stamp = self.recorder.borrow().time_at(asked);
         let is_etcd = self.writer.origin.identity.is_etcd;
         let (seen, status) = self.look().await?;
         let has_peers = self.backup.ask(&self.member, ANSWER_LIMIT, cluster::has_peers).await?;
@@ -195,6 +196,7 @@ impl Session<'_> {
         let read = async |member| cluster::unversioned(member, is_etcd, &known, status, round).await;
         let found = self.backup.ask(&self.member, READ_LIMIT, read).await?;
         let revision = self.revision().await?;
+        self.recorder.borrow_mut().note_history(found.history.as_ref(), stamp, Clock.now().wall);
         self.recorder.borrow_mut().sample(found, Confirmation { time: Clock.now().wall, revision });
         self.until(|recorder| recorder.last >= revision).await;
         // Only a snapshot has the users of etcd.

@@ -12,7 +12,7 @@ use anyhow::{Error, Result, bail};
 use bytes::Bytes;
 use quorate_config::bucket_limits::BODY_BYTES_MAX;
 use quorate_core::{
-    cluster::backup::{Branch, Owner},
+    cluster::backup::{Branch, Owner, Trail},
     storage::codec::{self, FrameError},
     types::Revision,
     wal::Cipher as _,
@@ -20,7 +20,8 @@ use quorate_core::{
 use quorate_etcd::{Confirmation, HistoryRecord};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
-    collections::BTreeMap,
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
 };
@@ -59,11 +60,14 @@ pub struct Origin {
 pub struct Tip {
     /// The newest known revision, and the digest of its changes.
     pub change: Option<(Revision, u64)>,
-    /// See [`super::cluster::unversioned_changes`]; 0 if unknown.
-    pub unversioned_changes: u64,
+    /// Only a part of the stored layout.
+    unused: u64,
     pub confirmed: Confirmation,
     /// Whether the cluster has several voters.
     pub has_peers: bool,
+    /// `None` for etcd, and in backups of 0.1.0-rc.1. It is stored in a second frame after the body.
+    #[serde(skip)]
+    pub trail: Option<Trail>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -205,6 +209,21 @@ impl Store {
         Ok(None)
     }
 
+    /// The trails in the last objects of the newest runs.
+    pub fn trails<'a>(&self, histories: impl Iterator<Item = &'a History>) -> Result<Vec<Trail>> {
+        let mut segments =
+            Vec::from_iter(histories.flat_map(|of| of.changes.iter().map(|segment| (of.folder, segment))));
+        segments.sort_by_key(|(_, segment)| Reverse(segment.until));
+        let mut runs = BTreeSet::new();
+        let mut trails = Vec::new();
+        for (folder, segment) in
+            segments.into_iter().filter(|(_, last)| runs.insert(last.run)).take(TIP_ATTEMPTS)
+        {
+            trails.extend(damage_of(self.segment(folder, *segment))?.ok().and_then(|body| body.tip.trail));
+        }
+        Ok(trails)
+    }
+
     pub fn branch(&self, history: &History) -> Result<Branch> {
         let Origin { identity, owners, .. } = self.origin(history)?;
         let written = history.written();
@@ -273,6 +292,9 @@ impl Store {
 
     pub fn write(&self, Writer { folder, origin }: &Writer, name: Name, body: &Body) -> Result<()> {
         let mut bytes = Vec::from(codec::encoded(FORMAT, body));
+        if let Some(trail) = &body.tip.trail {
+            codec::encode(FORMAT, trail, &mut bytes);
+        }
         if let Some(id) = origin.key {
             self.data_key(id)?.seal(&associated_data(*folder, name, origin), &mut bytes, 0);
         }
@@ -288,9 +310,7 @@ impl Store {
                 .unwrap_or_default()
                 .into();
         }
-        codec::decode(FORMAT, &bytes, BODY_BYTES_MAX)
-            .map(|(body, _)| body)
-            .map_err(|_| self.damaged(folder, name))
+        decode_body(&bytes).map_err(|_| self.damaged(folder, name))
     }
 
     /// The result has more records if a running backup has merged the segment since the listing.
@@ -307,6 +327,14 @@ impl Store {
     pub fn check_snapshot(&self, folder: Folder, snapshot: Snapshot) -> Result<()> {
         (0..=snapshot.parts).try_for_each(|number| self.read(folder, snapshot.object(number)).map(drop))
     }
+}
+
+fn decode_body(bytes: &[u8]) -> Result<Body, FrameError> {
+    let (mut body, taken): (Body, _) = codec::decode(FORMAT, bytes, BODY_BYTES_MAX)?;
+    if taken < bytes.len() {
+        body.tip.trail = Some(codec::decode(FORMAT, &bytes[taken..], BODY_BYTES_MAX)?.0);
+    }
+    Ok(body)
 }
 
 /// An encrypted body is valid only with its name and its origin.

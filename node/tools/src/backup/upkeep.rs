@@ -11,7 +11,7 @@ use super::{
 use anyhow::{Result, bail, ensure};
 use quorate_config::bucket_limits::{MERGE_DELAY, PIECE_BYTES};
 use quorate_core::{
-    cluster::backup::{self, Refusal},
+    cluster::backup::{self, Branch, Refusal},
     types::{Revision, WallMs},
 };
 use quorate_etcd::{Base, first_kept};
@@ -27,7 +27,7 @@ const HOUR_MS: u64 = 60 * MINUTE_MS;
 const UNFINISHED_MAX: usize = 2;
 
 impl Session<'_> {
-    /// Fails if the cluster has a successor. The next admission then reports it.
+    /// Fails if the cluster has a successor, or is a survivor beside its parent. The next admission then reports it.
     pub(super) async fn upkeep_regularly(&self) -> Result<Infallible> {
         let mut next = Instant::now();
         let mut seen = None;
@@ -42,7 +42,10 @@ impl Session<'_> {
             seen = now;
             let checked = match self.upkeep().await {
                 Ok(Some(own)) => Box::pin(self.check_folder(&own)).await,
-                Ok(None) => bail!("a successor of this cluster writes to {}", self.backup.store.location),
+                Ok(None) => bail!(
+                    "a successor of this cluster, or the cluster that it has left, writes to {}",
+                    self.backup.store.location
+                ),
                 Err(error) => Err(error),
             };
             match checked {
@@ -52,8 +55,7 @@ impl Session<'_> {
         }
     }
 
-    /// Reports a copy of the cluster, and times in the future. Neither ends the session: a new admission could raise
-    /// the alarm in the original cluster instead of the copy.
+    /// Reports a copy of the cluster, and times in the future. Neither ends the session, because this may be the original.
     async fn check_folder(&self, own: &History) -> Result<()> {
         let backup = self.backup;
         let folder = self.writer.folder;
@@ -83,7 +85,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Returns the listing of the folder, or `None` if the cluster has a successor.
+    /// Returns the listing of the folder, or `None` if another lineage has the right to the place.
     pub(super) async fn upkeep(&self) -> Result<Option<History>> {
         let options = self.backup.options;
         let writer = Arc::clone(&self.writer);
@@ -101,7 +103,11 @@ impl Session<'_> {
             let asking =
                 backup::Writer { lineage, owner, revision: Revision(i64::MAX), has_last_change: None };
             let branches = store.branches(&others)?;
-            if let Err(Refusal::Succeeded(_)) = backup::admit(&branches, &asking) {
+            // This session runs, so its cluster has outlived the start of every other branch.
+            let running =
+                Branch { lineage: lineage.clone(), began: writer.folder.began, written: u64::MAX, ..Branch::default() };
+            let with_own = Vec::from_iter([running].into_iter().chain(branches.iter().cloned()));
+            if let Err(Refusal::Succeeded(_) | Refusal::StaleSurvivor(_)) = backup::admit(&with_own, &asking) {
                 return Ok(None);
             }
             let mut own = own.into_iter().next().unwrap_or_default();

@@ -74,6 +74,7 @@ fn describe(places: &Places, progress: Progress<'_>, report: &mut Report) -> Res
         compact_revision: state.compact_revision.0,
         rows: summary.keys,
         leases: state.leases().len() as u64,
+        ..StateReport::default()
     };
     Ok(())
 }

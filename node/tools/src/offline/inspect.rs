@@ -277,6 +277,7 @@ fn describe_state(stored: &StoreSummary, report: &mut Report) {
         compact_revision: stored.compact_revision.0,
         rows: stored.rows,
         leases: stored.leases,
+        history: stored.history.clone(),
         ..std::mem::take(&mut report.state)
     };
     if stored.is_diverged {

@@ -3,6 +3,7 @@
 use quorate_core::{
     cluster::{start::Severity, survivors::Survivor},
     consensus::Configuration,
+    history::Outline,
     types::{ClusterId, LineageId, LogId, LogIndex, MemberId, Term},
 };
 use quorate_node::import::etcd_data::MemberReport;
@@ -53,6 +54,9 @@ pub struct StateReport {
     /// Changes since the last compaction, and older versions that still exist.
     pub rows: u64,
     pub leases: u64,
+    /// Lets `quorate recover` tell a fork from a shorter log.
+    #[serde(default)]
+    pub history: Outline,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -100,6 +104,7 @@ impl Report {
             member: MemberId(id(&self.member_id)?),
             log_end: LogId { term: Term(self.log.last_term), index: LogIndex(self.log.last_index) },
             committed: LogIndex(self.log.committed_index),
+            history: self.state.history.clone(),
             members: Configuration {
                 voters: ids(false),
                 learners: ids(true),

@@ -54,7 +54,7 @@ pub(super) fn follow(facts: &mut Facts, member: usize, consensus: &Consensus) ->
             Payload::Configuration { request, configuration } => {
                 facts.configurations.insert((index, term), (*request, configuration.clone()));
             }
-            Payload::Empty => {}
+            Payload::Empty | Payload::Begin(_) => {}
         }
     }
     Ok(())
@@ -65,6 +65,7 @@ fn chain(mut hash: Hash128, entry: &Entry) -> Hash128 {
     hash.mix(entry.id.index.0);
     match &entry.payload {
         Payload::Empty => hash.mix(0),
+        Payload::Begin(number) => hash.mix(*number),
         Payload::Command { request, command } => {
             hash.mix(request.member.0 ^ request.incarnation.0 << 32);
             hash.mix(request.sequence);

@@ -7,7 +7,7 @@ use crate::checks::invariants::is_quorum;
 use crate::recording::words;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
 use quorate_core::member::{LogEffect, LogInput, MemberEvent, WalDone, WalWork};
-use quorate_core::types::{MemberId, Monotonic, Term, WriteNumber};
+use quorate_core::types::{LogId, MemberId, Monotonic, Term, WriteNumber};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
@@ -129,10 +129,16 @@ fn begins_campaign(step: &LogStep) -> bool {
     step.after.term > step.before.term && step.after.vote == Some(step.raft.member)
 }
 
+/// Whether a log with this end has the voter's entries, and the commits that the voter knows of.
+fn is_electable(step: &LogStep, end: LogId) -> bool {
+    let known = step.log.consensus().receipts().newest();
+    end >= step.before.last.max(known.id()) && end.index >= known.index
+}
+
 fn check_term(step: &LogStep, has_leader: bool) -> Result<(), String> {
     let term = step.after.term;
     let is_binding = |envelope: &&Envelope| match envelope.message {
-        Message::Raft(RaftMessage::PreVote { .. }) | Message::Digest(_) => false,
+        Message::Raft(RaftMessage::PreVote { .. }) | Message::Digest(_) | Message::Receipt(_) => false,
         Message::Raft(RaftMessage::PreVoteReply { granted }) => !granted,
         Message::Raft(RaftMessage::RequestVote { transfer, .. }) => transfer || !has_leader,
         _ => true,
@@ -155,7 +161,7 @@ fn check_vote(step: &LogStep) -> Result<(), String> {
     let vote_after = |envelope: Option<&Envelope>| match envelope {
         Some(Envelope {
             from, term, message: Message::Raft(RaftMessage::RequestVote { end, .. }), ..
-        }) if is_free && *term == after.term && *end >= before.last => Some(*from),
+        }) if is_free && *term == after.term && is_electable(step, *end) => Some(*from),
         _ => kept,
     };
     let (vote, expected) = (after.vote, vote_after(step.accepted()));
@@ -176,7 +182,7 @@ fn check_vote(step: &LogStep) -> Result<(), String> {
 fn check_pre_vote(step: &LogStep, has_leader: bool, is_busy: bool) -> Result<(), String> {
     if let Some(Envelope { term, message: Message::Raft(RaftMessage::PreVote { end }), .. }) = step.accepted()
     {
-        let is_due = *term > step.before.term && *end >= step.before.last && !has_leader;
+        let is_due = *term > step.before.term && is_electable(step, *end) && !has_leader;
         let grant = Message::Raft(RaftMessage::PreVoteReply { granted: true });
         let grants = step.sent().any(|sent| sent.message == grant && sent.term == *term);
         let verb = if grants { "grants" } else { "rejects" };

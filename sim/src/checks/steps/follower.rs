@@ -12,10 +12,14 @@ pub(super) fn check(step: &LogStep) -> Result<(), String> {
     let (before, last, is_current) = (step.before, step.after.last, envelope.term == step.after.term);
     let (allowed, end) = match message {
         RaftMessage::Append { previous, entries, commit, .. } if is_current => {
-            let end = entries.last().map_or(*previous, |entry| entry.id);
+            let end = entries.last().map_or(previous.id(), |entry| entry.id);
             (if step.has(end) { end.index.min(*commit) } else { LogIndex(0) }, end)
         }
-        RaftMessage::Heartbeat { commit, .. } if is_current => (*commit, before.last),
+        RaftMessage::Heartbeat { commit, .. } if is_current => {
+            let receipts =
+                step.log.consensus().receipts().iter().filter(|(_, receipt)| step.has(receipt.id()));
+            (receipts.map(|(_, receipt)| receipt.index).fold(commit.index, LogIndex::max), before.last)
+        }
         _ => (LogIndex(0), before.last),
     };
     let (commit, expected) = (step.after.commit, before.commit.max(allowed));

@@ -209,10 +209,13 @@ impl Leader {
         };
         let matched = peer.matched;
         let is_right = match message {
-            RaftMessage::Heartbeat { commit, replicated, .. } => {
+            RaftMessage::Heartbeat { commit, receipts, replicated, .. } => {
                 let is_absent = step.now.since(peer.heard) >= step.raft.limits.absent_after;
                 let keeps_log = is_absent || !peer.is_replicating || *replicated <= matched;
-                keeps_log && *commit <= step.after.commit.min(matched)
+                let own = receipts.of(envelope.to).index;
+                // A receipt of an earlier term needs no acknowledgement in this one.
+                let is_earned = own <= step.after.commit.min(matched) || own < self.term_start;
+                keeps_log && commit.index <= step.after.commit.min(matched) && is_earned
             }
             // With a shorter log, the successor would depose the leader and lose the election.
             RaftMessage::TimeoutNow => matched == step.after.last.index,

@@ -93,7 +93,7 @@ impl Response {
             Message::Raft(RaftMessage::Heartbeat { .. }) => Self::Heartbeat,
             Message::Raft(RaftMessage::Append { .. }) if is_stale => Self::Heartbeat,
             Message::Raft(RaftMessage::Append { previous, .. })
-                if previous.index > step.before.commit && !step.has(*previous) =>
+                if previous.index > step.before.commit && !step.has(previous.id()) =>
             {
                 Self::AppendRejected
             }

@@ -249,6 +249,8 @@ fn symptoms<B: Backend>(service: &Service<B>, quota_bytes: i64) -> Symptoms {
     let age_ms = now_ms().saturating_sub(view.lineage().began.0);
     Symptoms {
         is_superseded: view.is_superseded(),
+        loss: view.loss(),
+        fork: raft.fork,
         restored: view.lineage().forks.first().map(|fork| (age_ms, fork.revision.0)),
         history: view.history_size(),
         shortage: raft.shortage,

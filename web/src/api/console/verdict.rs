@@ -59,6 +59,7 @@ pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
         capacity::disks(evidence, true),
         capacity::memory(evidence),
         availability::diverged(evidence),
+        availability::forked(evidence),
         speed::slow_disks(evidence),
         availability::disconnected(evidence),
         availability::one_way(evidence),

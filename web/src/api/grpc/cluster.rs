@@ -54,7 +54,7 @@ impl<B: Backend> Service<B> {
         call: &Call,
     ) -> Result<pb::MemberRemoveResponse, ApiError> {
         self.admit_root(call)?;
-        if self.backend.current().is_superseded() {
+        if self.backend.current().is_superseded() || self.backend.status().raft.fork.is_some() {
             return Err(ApiError::MayHaveNewerData);
         }
         let members = self.reconfigure(MembershipChange::Remove(MemberId(request.id)), call).await?;

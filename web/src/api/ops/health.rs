@@ -35,11 +35,23 @@ pub(super) async fn health<B: Backend>(service: Service<B>, request: HttpRequest
         }
         Some(reason) => {
             service.server.metrics().counters.health_failure.inc();
+            let mut body = json!({ "health": "false", "reason": reason });
+            // Probes compare the reason with etcd's, so this has a field of its own.
+            if let Some(fork) = describe_fork(&service) {
+                body["fork"] = fork.into();
+            }
             // Go's HTTP library adds a newline to errors.
-            let body = format!("{}\n", json!({ "health": "false", "reason": reason }));
-            HttpResponse::ServiceUnavailable().content_type(ContentType::plaintext()).body(body)
+            HttpResponse::ServiceUnavailable()
+                .content_type(ContentType::plaintext())
+                .body(format!("{body}\n"))
         }
     }
+}
+
+/// The place of the newer data, if this member knows that a side has gone back in time.
+fn describe_fork<B: Backend>(service: &Service<B>) -> Option<String> {
+    let loss = service.backend.current().loss().map(|loss| loss.describe(|member| member));
+    loss.or_else(|| service.backend.status().raft.fork.map(|fork| fork.to_string()))
 }
 
 /// Returns the first problem: an alarm, a missing leader, or a failed read.

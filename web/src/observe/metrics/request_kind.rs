@@ -34,7 +34,7 @@ pub enum RequestKind {
     V2Write,
     /// A change of the users or roles of the v3 API.
     Auth,
-    /// A command that members propose for themselves, such as [`Command::ConfirmLog`].
+    /// A command that members propose for themselves, such as [`Command::AnnounceLevel`].
     Internal,
 }
 
@@ -71,6 +71,7 @@ impl RequestKind {
             Command::V2(_) | Command::V2Guarded(_) => Self::V2Write,
             Command::Auth(_) => Self::Auth,
             Command::ConfirmLog(_)
+            | Command::Superseded(_)
             | Command::AnnounceLevel(_)
             | Command::FinalizeUpgrade(_)
             | Command::BumpRevision(_)

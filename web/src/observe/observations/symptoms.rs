@@ -85,6 +85,10 @@ pub(crate) struct Symptoms {
     pub backup: Option<BackupHealth>,
     /// The state of this member has the alarm for a cluster that has gone back in time.
     pub is_superseded: bool,
+    /// The reason for that alarm.
+    pub loss: Option<quorate_core::history::Loss>,
+    /// This member hears from a peer that has committed other entries.
+    pub fork: Option<quorate_core::history::Fork>,
     /// The time since the restore or recovery of the cluster, and the last revision that it has kept.
     pub restored: Option<(u64, i64)>,
     /// The time since this member has accepted a replacement, and the name of the replaced member.

@@ -6,7 +6,7 @@ use super::{
     finding::{Finding, Kind, plural},
 };
 use crate::observe::observations::json::HexId;
-use quorate_core::{command::AlarmKind, consensus::Trouble, types::MemberId};
+use quorate_core::{command::AlarmKind, consensus::Trouble, history::Fork, types::MemberId};
 use std::collections::BTreeSet;
 
 /// Elections in five minutes that are normal: killing three members one after the other can need three.
@@ -207,12 +207,37 @@ pub(super) fn alarms(evidence: &Evidence<'_>) -> Vec<Finding> {
         if !members.is_empty() {
             finding.cause += &format!(" The alarm was raised for {}.", evidence.list(&members));
         }
+        if kind == AlarmKind::Superseded
+            && let Some(loss) = evidence.answers().find_map(|(_, report)| report.symptoms.loss)
+        {
+            finding.cause += &format!(" Do not delete any data: {}.", loss.describe(|id| name(evidence, id)));
+        }
         if kind.public() == AlarmKind::NoSpace && !has_room(evidence) {
             finding.cause += &super::filler::sentences(evidence);
         }
         finding
     };
     kinds.into_iter().map(finding).collect()
+}
+
+/// A member of another cluster has only its id.
+fn name(evidence: &Evidence<'_>, member: MemberId) -> String {
+    if evidence.health.configuration.contains(member) { evidence.list(&[member]) } else { member.to_string() }
+}
+
+/// Members that have forked alone. Their side has no quorum, so it has no alarm.
+pub(super) fn forked(evidence: &Evidence<'_>) -> Option<Finding> {
+    let members = evidence.those(|report| {
+        matches!(report.symptoms.fork, Some(Fork::WentBack(_))) && !report.symptoms.is_superseded
+    });
+    let cause = format!(
+        "{} went back to an old disk, and {} other writes since.",
+        evidence.list(&members),
+        plural(&members, "has taken", "have taken")
+    );
+    let next_step = "Stop these members, and save their writes with `quorate snapshot save FILE --data-dir DIRECTORY`. \
+                     Then move their data away, and replace them.";
+    (!members.is_empty()).then(|| Finding::new(Kind::Diverged, evidence.names(&members), cause, next_step))
 }
 
 /// Whether each member reports enough room for more data.
@@ -242,9 +267,9 @@ pub(in crate::api::console) fn explain_alarm(kind: AlarmKind) -> (&'static str, 
         AlarmKind::Superseded => (
             "This cluster has gone back in time: a member, another cluster or the backup has newer data. It serves no \
              writes and no linearizable reads, and removes no member.",
-            "Read the logs of the members for the place of that data. Save a snapshot, and add these members to the \
-             other cluster, or restore the backup. To keep this data instead, stop the other cluster or choose a new \
-             `--backup-to`, and run `quorate alarm disarm`.",
+            "Save a snapshot, and stop all members. Then run `quorate recover` on the member with the newer data, \
+             restore the backup, or add these members to the other cluster. To keep this data instead, stop the \
+             holder of the newer data or choose a new `--backup-to`, and run `quorate alarm disarm`.",
         ),
         AlarmKind::Corrupt => (
             "The states of the members differ, and no majority agrees on one. The cluster serves no writes.",

@@ -168,6 +168,7 @@ pub(super) fn lag(evidence: &Evidence<'_>) -> Option<Finding> {
     let members = evidence.those(|report| {
         report.applied_index < leader.symptoms.earlier_commit_index
             && !report.is_diverged
+            && report.symptoms.fork.is_none()
             && !has_slow_disk(report)
             && !report.stays_behind()
             && !is_stalled(report)

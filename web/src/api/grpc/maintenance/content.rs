@@ -19,6 +19,10 @@ use tonic::Status;
 /// A lease needs less than 32 bytes.
 const LEASES_IN_RESPONSE: usize = UNCOUNTED_BYTES / 32;
 
+fn to_json(numbers: &impl serde::Serialize) -> Bytes {
+    serde_json::to_vec(numbers).expect("numbers can always be encoded").into()
+}
+
 impl<B: Backend> Service<B> {
     /// All responses come from one view, and are encoded on demand.
     pub(crate) fn content(
@@ -31,19 +35,16 @@ impl<B: Backend> Service<B> {
         view.check_not_diverged()?;
         let index = view.v2_index();
         let empty = move || ContentResponse { index, ..ContentResponse::default() };
-        let lineage = serde_json::to_vec(view.lineage()).expect("numbers can always be encoded").into();
+        let lineage = to_json(view.lineage());
         let quota_revision = view.quotas().revision();
         let with_users =
             request.with_users || !request.only_lineage && request.known_quota_revision != quota_revision;
         let users = if with_users { quorate_etcd::users_and_alarms(&view) } else { Vec::new() };
-        // Disabling authentication raises its revision, but enabling it does not.
-        let changes = index.saturating_add(
-            2 * view.auth().revision().0 + u64::from(view.auth().is_enabled()) + quota_revision,
-        );
+        let history = request.with_history.then(|| to_json(view.outline())).unwrap_or_default();
         let is_encrypted = self.server.options().is_encrypted;
         let head = iter::once(ContentResponse {
             lineage,
-            changes,
+            history,
             is_encrypted,
             quota_revision,
             users_and_alarms: users.into(),

@@ -1,0 +1,70 @@
+//! Members remember what the others have acknowledged, so a log that went back in time helps to elect nobody.
+
+use crate::world::{ELECTION_TIMEOUT, HEARTBEAT, World};
+use quorate_core::consensus::{ConsensusEffect, Message, RaftMessage, Role, WalWork};
+use quorate_core::history::{Chain, Mark, Receipts};
+use quorate_core::types::{LogIndex, MemberId, Term};
+
+fn is_old_copy(world: &World, id: u64) -> bool {
+    world.effects.iter().any(|(of, effect)| *of == id && matches!(effect, ConsensusEffect::LostEntries(_)))
+}
+
+#[test]
+fn a_member_that_lags_is_a_witness_even_after_its_restart() {
+    let mut world = World::new(3);
+    world.elect(1);
+    let copy = world.copy_log(2);
+    world.hold(|envelope| envelope.to == MemberId(3) && envelope.message.is_bulk());
+    world.propose(1);
+    world.run(3 * HEARTBEAT);
+    world.crash(1);
+    world.crash(3);
+    world.unhold();
+    world.restart(3);
+    world.roll_back(2, copy);
+    world.run(10 * ELECTION_TIMEOUT);
+    assert_eq!([2, 3].map(|id| is_old_copy(&world, id)), [true, false]);
+    assert_eq!([2, 3].map(|id| world.term(id)), [2, 2], "no election may begin without the write");
+}
+
+#[test]
+fn a_sole_voter_that_has_forked_ignores_the_real_leader() {
+    let mut world = World::new(1);
+    world.elect(1);
+    let term = world.term(1);
+    let mut receipts = Receipts::default();
+    receipts
+        .raise(MemberId(1), Mark { term: Term(term), index: LogIndex(world.committed(1)), chain: Chain(7) });
+    let heartbeat =
+        RaftMessage::Heartbeat { commit: Mark::default(), receipts, round: 0, replicated: LogIndex(0) };
+    world.receive(2, 1, term + 1, Message::Raft(heartbeat));
+    world.receive(2, 1, term + 1, Message::Raft(RaftMessage::TimeoutNow));
+    assert_eq!((world.term(1), world.role(1)), (term, Role::Leader));
+    assert!(world.effects.contains(&(1, ConsensusEffect::WentBack { peer: MemberId(2) })));
+}
+
+#[test]
+fn receipts_need_no_write_of_their_own_while_clients_write() {
+    let mut world = World::new(3);
+    world.elect(1);
+    world.propose(1);
+    world.settle();
+    world.clear();
+    for _ in 0..30 {
+        world.run(HEARTBEAT / 2);
+        world.propose(1);
+        world.settle();
+    }
+    let writes = |world: &World| {
+        world
+            .effects
+            .iter()
+            .filter(|(_, effect)| matches!(effect, ConsensusEffect::Wal(WalWork::Write { .. })))
+            .count()
+    };
+    assert_eq!(writes(&world), 3 * 30);
+    world.run(5 * HEARTBEAT);
+    world.clear();
+    world.run(50 * HEARTBEAT);
+    assert_eq!(writes(&world), 0, "an idle cluster writes nothing");
+}
