@@ -572,17 +572,12 @@ impl World {
         self.members.get_mut(&id).unwrap().consensus.as_mut().expect("the member is down")
     }
 
-    /// The mark of an entry, at the first running member that has it.
+    /// The mark of a committed entry, or else of the entry at the first running member that has one.
     pub fn mark(&self, index: LogIndex) -> Mark {
-        let running = self.members.values().filter_map(|member| member.consensus.as_ref());
-        let applied = || {
-            self.history
-                .get(..index.0 as usize)
-                .map(|entries| entries.iter().fold(Mark::default(), Mark::then))
-        };
-        applied()
-            .or_else(|| running.into_iter().find_map(|consensus| consensus.mark(index)))
-            .expect("a known entry")
+        let mut running = self.members.values().filter_map(|member| member.consensus.as_ref());
+        let committed =
+            self.ledger.get(..index.0 as usize).map(|log| log.iter().fold(Mark::default(), Mark::then));
+        committed.or_else(|| running.find_map(|consensus| consensus.mark(index))).expect("a known entry")
     }
 
     pub fn is_up(&self, id: u64) -> bool {

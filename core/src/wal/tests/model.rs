@@ -1,6 +1,7 @@
 //! Compares the log with a slow, obvious model over random incarnations and crashes.
 
 use super::*;
+use crate::history::{Chain, Mark};
 use crate::wal::record::SECTOR;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
@@ -15,6 +16,8 @@ struct Model {
     state: StateNumber,
     /// The entry before the first of `entries`: the last one of the newest installed state.
     before: LogId,
+    /// That of `before`.
+    chain: Chain,
     entries: Vec<Entry>,
 }
 
@@ -27,7 +30,7 @@ impl Model {
             Record::Entry(entry) => self.entries.push(entry.clone()),
             Record::Truncate { from } => self.entries.retain(|entry| entry.id.index < *from),
             Record::Install { last, state } => {
-                self.before = last.id();
+                (self.before, self.chain) = (last.id(), last.chain);
                 self.state = *state;
                 self.commit = self.commit.max(last.index);
                 self.entries.clear();
@@ -37,6 +40,9 @@ impl Model {
             | Record::TornTail { .. }
             | Record::Idle
             | Record::Identity(_)
+            | Record::InstallWithoutChain { .. }
+            | Record::Chain(_)
+            | Record::Receipts(_)
             | Record::Lineage(_) => {}
         }
     }
@@ -120,12 +126,18 @@ impl Life {
             }
             7 if self.below(6) == 0 => {
                 let last = LogId { term: model.term, index: LogIndex(model.commit.0 + 1 + self.below(20)) };
+                let last = Mark::new(last, Chain(self.below(3)));
                 let state = model.state.next();
                 self.planner.install(last, state);
                 self.planner.release(last.index);
                 self.released = last.index;
-                self.pending.push(Record::Install { last: last.into(), state });
+                self.pending.push(Record::Install { last, state });
                 self.installed += 1;
+            }
+            9 if self.below(3) == 0 => {
+                let id = LogId { term: model.term, index: LogIndex(model.end() + 1) };
+                let payload = Payload::Begin(self.below(100));
+                self.append(Record::Entry(Entry { id, payload }));
             }
             6 => {
                 let size = self.below(12_000);
@@ -178,6 +190,12 @@ impl Life {
             assert_eq!(self.planner.term(entry.id.index), Some(entry.id.term), "of entry {}", entry.id);
         }
         assert_eq!(self.planner.end().index.0, model.end());
+        let mut mark = Mark::new(model.before, model.chain);
+        for entry in &model.entries {
+            mark = mark.then(entry);
+            let is_held = mark.index.next() >= self.planner.first();
+            assert_eq!(crate::history::History::mark(&self.planner, mark.index), is_held.then_some(mark));
+        }
     }
 
     /// Tears the current write: only some of its operations, and some sectors of the last one, reach the

@@ -9,7 +9,7 @@ use quorate_core::{
     command::{COMMAND_BYTES, Member},
     consensus::{ForwardMessage, Message, Proposal, RaftMessage},
     storage::codec,
-    types::{LogId, LogIndex, Now, RequestId, Term, WallMs},
+    types::{LogIndex, Now, RequestId, Term, WallMs},
 };
 use quorate_wire::frame::{FRAME_BYTES, Frame};
 use tokio::{
