@@ -4,5 +4,5 @@ changes:
     old: '!stale && !lacks_receipt'
     new: '!stale || !stale && lacks_receipt'
   - file: core/src/consensus/witness.rs
-    old: 'self.send(member, Message::Receipt(receipt), out);'
+    old: 'self.send(to, Message::Receipt(receipt), out);'
     new: 'let _ = (receipt, &out);'

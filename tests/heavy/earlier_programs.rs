@@ -18,7 +18,7 @@ use std::{
 const REFUSED: [&str; 2] = ["5ea35753", "7cbc5f71"];
 /// A commit with the version 5. `tests/releases` has the data of the releases.
 const OPENED: &str = "15e51e4f";
-/// 0.1.0-rc.1, whose log has no chains.
+/// 0.1.0-rc.1. Its log has no chains.
 const FIRST_CANDIDATE: &str = "00cf3068";
 
 fn program(commit: &str) -> Result<PathBuf> {

@@ -40,7 +40,9 @@ async fn copy_and_continue(cluster: &Cluster, copied: &[usize]) -> Result<()> {
 }
 
 fn roll_back(member: &mut Member) -> Result<()> {
-    member.kill()?;
+    if member.is_started() {
+        member.kill()?;
+    }
     files::copy(&member.data_dir.with_extension("old"), &member.data_dir)
 }
 

@@ -156,7 +156,7 @@ impl Shared {
         self.commit_through(commit);
         // The leader does not wait for a long-absent member, so `replicated` may exceed the end of this log.
         self.replicated = self.replicated.max(replicated.min(self.log.last().index));
-        self.durability.idle(self.now, self.settings.heartbeat_interval);
+        self.write_if_idle();
         self.release_log();
         self.send_after_hard_state(from, RaftMessage::HeartbeatReply { round }, out);
     }

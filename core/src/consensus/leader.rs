@@ -97,6 +97,7 @@ impl Leader {
         if !self.check_quorum(shared) {
             return false;
         }
+        self.begin_after_silence(shared);
         if !self.check_transfer(shared) || !self.check_trouble(shared, out) {
             return false;
         }
@@ -106,10 +107,9 @@ impl Leader {
         }
         self.heartbeat_at = shared.now + interval;
         self.send_heartbeats(&self.issue_receipts(shared), shared, out);
-        self.begin_after_silence(shared);
         self.yield_if_due(shared, out);
         shared.release_log();
-        shared.durability.idle(shared.now, interval);
+        shared.write_if_idle();
         true
     }
 

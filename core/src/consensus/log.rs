@@ -84,7 +84,9 @@ impl Shared {
             self.commit_recorded = self.commit;
             self.durability.record(&Record::Commit(self.commit));
         }
-        self.record_receipts();
+        if self.durability.will_seal() {
+            self.record_receipts();
+        }
         if let Some((number, ops)) = self.durability.seal(self.now, self.log.last().index) {
             out.push(ConsensusEffect::Wal(WalWork::Write { number, ops }));
         }

@@ -39,7 +39,7 @@ pub enum Message {
     Snapshot(SnapshotMessage),
     /// The comparison of states.
     Digest(DigestMessage),
-    /// The receiver's [receipt](Receipts), at a campaign, or if the receiver seems to lack it. Valid in any term.
+    /// The receiver's [receipt](Receipts), around a campaign, or for a leader that may lack it. Valid in any term.
     Receipt(Mark),
 }
 

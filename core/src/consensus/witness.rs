@@ -1,11 +1,11 @@
 //! Members witness each other's logs, because a disk that went back in time looks like an ordinary crash.
 //!
 //! The leader sends the [`Receipts`] of all members with its heartbeats, and each member adds them to its WAL. So even a
-//! member that lags knows what the others have acknowledged, and what is committed.
+//! member that lags knows the acknowledgements of the others, and the newest commit.
 //!
 //! - No member supports a log that lacks a commit that it knows of. By Raft's own rules, such a log could not win.
 //! - A member gets its own receipt with heartbeats, and around each campaign. If its log lacks that entry, it is an old
-//!   copy. If it has committed other entries since, it has forked, and ignores the sender.
+//!   copy. If it has committed other entries since, it has forked, and takes no entry and no vote of the sender.
 
 use super::{
     Consensus, ConsensusEffect, Envelope, Message, Payload, RaftMessage, leader::Leader, shared::Shared,
@@ -43,10 +43,18 @@ impl Shared {
         receipts: &Receipts,
         out: &mut Vec<ConsensusEffect>,
     ) {
-        // A leader that has resumed with old memory never campaigns, so only this message can tell it.
-        let known = self.witness.receipts.of(leader);
-        if *receipts != Receipts::default() && receipts.of(leader) < known {
-            self.send(leader, Message::Receipt(known), out);
+        if *receipts == Receipts::default() {
+            return;
+        }
+        let has_forgotten = |member| receipts.of(member) < self.witness.receipts.of(member);
+        // A new leader may know a little less than this member. But one that has resumed with old memory never campaigns,
+        // so only this message can tell it.
+        if has_forgotten(leader) || has_forgotten(self.member()) {
+            self.send_receipt(leader, out);
+        }
+        // The receipts of a fork would dismiss the other members once they have their newest disks again.
+        if has_forgotten(self.member()) {
+            return;
         }
         receipts.iter().for_each(|(member, receipt)| self.witness.receipts.raise(member, receipt));
         self.witness.receipts.retain(|member| !self.history.removed.contains(&member));
@@ -61,17 +69,23 @@ impl Shared {
         self.commit_through(committed.unwrap_or_default());
     }
 
-    /// Adds changed receipts to the next write, at most once in a heartbeat interval. They get a write of their own only
-    /// on an idle disk, so that no entry waits for them.
+    /// Adds changed receipts to the next write, at most once in a heartbeat interval.
     pub(super) fn record_receipts(&mut self) {
-        let interval = self.settings.heartbeat_interval;
         if self.now >= self.witness.record_at
-            && (self.durability.will_seal() || self.durability.is_quiet(self.now, interval))
             && self.witness.receipts != *self.durability.planner().receipts()
         {
-            self.witness.record_at = self.now + interval;
+            self.witness.record_at = self.now + self.settings.heartbeat_interval;
             self.durability.record(&Record::Receipts(self.witness.receipts.clone()));
         }
+    }
+
+    /// At each heartbeat. An idle disk gets one write with the receipts and the position of its last sync.
+    pub(super) fn write_if_idle(&mut self) {
+        let interval = self.settings.heartbeat_interval;
+        if self.durability.is_quiet(self.now, interval) {
+            self.record_receipts();
+        }
+        self.durability.idle(self.now, interval);
     }
 
     /// Whether a log with this end can have all entries that this member knows to be committed.
@@ -81,10 +95,14 @@ impl Shared {
 
     /// At the start of a campaign. Without a leader, nothing else would tell an old copy before it votes.
     pub(super) fn send_receipts(&self, out: &mut Vec<ConsensusEffect>) {
-        for (member, receipt) in self.witness.receipts.iter() {
-            if member != self.member() && self.configuration().contains(member) {
-                self.send(member, Message::Receipt(receipt), out);
-            }
+        let members = self.configuration().members().into_iter();
+        members.filter(|member| *member != self.member()).for_each(|member| self.send_receipt(member, out));
+    }
+
+    fn send_receipt(&self, to: MemberId, out: &mut Vec<ConsensusEffect>) {
+        let receipt = self.witness.receipts.of(to);
+        if receipt != Mark::default() {
+            self.send(to, Message::Receipt(receipt), out);
         }
     }
 
@@ -159,11 +177,9 @@ impl Consensus {
             Message::Raft(RaftMessage::Heartbeat { commit, receipts, .. }) => {
                 [Some(*commit), Some(receipts.of(shared.member()))]
             }
-            Message::Raft(RaftMessage::PreVote { end } | RaftMessage::RequestVote { end, .. }) => {
-                let receipt = shared.witness.receipts.of(peer);
-                if !compare(end, &receipt).covers() {
-                    shared.send(peer, Message::Receipt(receipt), out);
-                }
+            // The end of a log cannot show that it has forked. The receipt leaves before the vote.
+            Message::Raft(RaftMessage::PreVote { .. } | RaftMessage::RequestVote { .. }) => {
+                shared.send_receipt(peer, out);
                 [None; 2]
             }
             _ => [None; 2],
@@ -171,7 +187,9 @@ impl Consensus {
         let is_missing = |receipt: &Mark| !compare(shared.durability.planner(), receipt).covers();
         let Some(receipt) = own.into_iter().flatten().find(is_missing) else {
             shared.witness.estranged.retain(|_, until| shared.now < *until);
-            return !shared.witness.estranged.contains_key(&peer);
+            // A follower of this member must be able to find the fork, and to report the revisions that it has.
+            let follows = shared.leader == Some(shared.member()) && envelope.term == shared.term;
+            return follows || !shared.witness.estranged.contains_key(&peer);
         };
         if !shared.has_forked(receipt) {
             out.push(ConsensusEffect::LostEntries(receipt.id()));

@@ -1,3 +1,5 @@
+//! Histories that are built from entries, and their comparison.
+
 use super::*;
 use crate::cluster::lineage::Lineage;
 use crate::command::{Command, Put, encode_command};
@@ -34,7 +36,7 @@ fn copy() -> Outline {
 
 #[test]
 fn the_chain_never_changes() {
-    assert_eq!(copy().end.mark.chain, Chain(0));
+    assert_eq!(copy().end.mark.chain, Chain(4_032_483_478_975_299_296));
 }
 
 #[test]

@@ -515,7 +515,6 @@ impl Planner {
         match record {
             Record::Incarnation(incarnation) => self.state.incarnation = *incarnation,
             Record::HardState { term, vote } => (self.state.term, self.state.vote) = (*term, *vote),
-            Record::Commit(index) => self.state.commit = self.state.commit.max(*index),
             Record::Entry(entry) => self.log.push(entry, start, end),
             Record::Truncate { from } => self.log.truncate(*from),
             Record::Install { last, state } => {
@@ -530,7 +529,8 @@ impl Planner {
             Record::InstallWithoutChain { .. } => {
                 unreachable!("only earlier releases have written this record")
             }
-            // This record promises nothing, so its sync needs no proof.
+            // These records promise nothing, so their sync needs no proof.
+            Record::Commit(index) => return self.state.commit = self.state.commit.max(*index),
             Record::Receipts(receipts) => return self.state.receipts.clone_from(receipts),
             Record::Idle => return,
         }

@@ -39,11 +39,15 @@ fn a_leader_with_a_stalled_disk_transfers_leadership() {
             n2 → n1 RequestVote@3 end=2/6 transfer
             n2 → n3 RequestVote@3 end=2/6 transfer
     276ms n2 → n1 RequestVote@3 end=2/6 transfer
+            n1 → n2 Receipt@2 2/6
             became follower@3
             write 6
     276ms n2 → n3 RequestVote@3 end=2/6 transfer
+            n3 → n2 Receipt@2 2/6
             became follower@3
             write 8
+    277ms n1 → n2 Receipt@2 2/6
+    277ms n3 → n2 Receipt@2 2/6
     279ms n3 durable 8
             n3 → n2 Vote@3 granted=true
     280ms n3 → n2 Vote@3 granted=true

@@ -33,17 +33,21 @@ fn a_partitioned_pre_voter_does_not_depose_the_leader() {
     insta::assert_snapshot!(world.trace(), @r"
     -- the partition heals while n3 requests pre-votes
       666ms n3 → n1 PreVote@3 end=2/4
+              n1 → n3 Receipt@2 2/4
               n1 → n3 PreVoteReply@2 granted=false
       666ms n3 → n2 PreVote@3 end=2/4
+              n2 → n3 Receipt@2 2/4
               n2 → n3 PreVoteReply@2 granted=false
+      667ms n1 → n3 Receipt@2 2/4
       667ms n1 → n3 PreVoteReply@2 granted=false
+      667ms n2 → n3 Receipt@2 2/4
       667ms n2 → n3 PreVoteReply@2 granted=false
               became follower@2
     -- the leader's next heartbeat finds n3 in the same term
       669ms n1 wake
-              n1 → n2 Heartbeat@2 commit=4 round=0
+              n1 → n2 Heartbeat@2 commit=5 round=0
               n1 → n3 Heartbeat@2 commit=4 round=0
-      670ms n1 → n2 Heartbeat@2 commit=4 round=0
+      670ms n1 → n2 Heartbeat@2 commit=5 round=0
               n2 → n1 HeartbeatReply@2 round=0
       670ms n1 → n3 Heartbeat@2 commit=4 round=0
               n3 → n1 HeartbeatReply@2 round=0
@@ -51,6 +55,17 @@ fn a_partitioned_pre_voter_does_not_depose_the_leader() {
               write 4
       671ms n2 → n1 HeartbeatReply@2 round=0
       671ms n3 → n1 HeartbeatReply@2 round=0
+              n1 → n3 Append@2 after=2/5 [] commit=5 round=0
+      672ms n1 → n3 Append@2 after=2/5 [] commit=5 round=0
+              n3 → n1 AppendRejected@2 after=2/5 hint=2/4
       673ms n3 durable 4
+      673ms n3 → n1 AppendRejected@2 after=2/5 hint=2/4
+              n1 → n3 Append@2 after=2/4 [2/5] commit=5 round=0
+      674ms n1 → n3 Append@2 after=2/4 [2/5] commit=5 round=0
+              write 5
+              committed [2/5]
+      677ms n3 durable 5
+              n3 → n1 Appended@2 matched=5 round=0
+      678ms n3 → n1 Appended@2 matched=5 round=0
     ");
 }

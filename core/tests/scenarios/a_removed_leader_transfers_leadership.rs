@@ -77,8 +77,10 @@ fn a_removed_leader_transfers_leadership() {
       183ms n3 durable 6
               n3 → n2 RequestVote@3 end=2/5 transfer
       184ms n3 → n2 RequestVote@3 end=2/5 transfer
+              n2 → n3 Receipt@2 2/4
               became follower@3
               write 5
+      185ms n2 → n3 Receipt@2 2/4
       187ms n2 durable 5
               n2 → n3 Vote@3 granted=true
       188ms n2 → n3 Vote@3 granted=true

@@ -38,14 +38,14 @@ fn a_removed_member_that_does_not_know_it_disturbs_no_leader() {
       579ms n3 wake
               n3 → n1 PreVote@3 end=2/4
               n3 → n2 PreVote@3 end=2/4
-      579ms n1 → n2 Heartbeat@2 commit=5 round=0
+      579ms n1 → n2 Heartbeat@2 commit=6 round=0
               n2 → n1 HeartbeatReply@2 round=0
       580ms n3 → n1 PreVote@3 end=2/4
       580ms n3 → n2 PreVote@3 end=2/4
       580ms n2 → n1 HeartbeatReply@2 round=0
       581ms n1 wake
-              n1 → n2 Heartbeat@2 commit=5 round=0
-      582ms n1 → n2 Heartbeat@2 commit=5 round=0
+              n1 → n2 Heartbeat@2 commit=6 round=0
+      582ms n1 → n2 Heartbeat@2 commit=6 round=0
               n2 → n1 HeartbeatReply@2 round=0
       583ms n2 → n1 HeartbeatReply@2 round=0
       589ms n3 wake
@@ -54,8 +54,8 @@ fn a_removed_member_that_does_not_know_it_disturbs_no_leader() {
       590ms n3 → n1 PreVote@3 end=2/4
       590ms n3 → n2 PreVote@3 end=2/4
       591ms n1 wake
-              n1 → n2 Heartbeat@2 commit=5 round=0
-      592ms n1 → n2 Heartbeat@2 commit=5 round=0
+              n1 → n2 Heartbeat@2 commit=6 round=0
+      592ms n1 → n2 Heartbeat@2 commit=6 round=0
               n2 → n1 HeartbeatReply@2 round=0
       593ms n2 → n1 HeartbeatReply@2 round=0
       599ms n3 wake

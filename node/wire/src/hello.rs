@@ -248,11 +248,11 @@ mod tests {
             channel: Channel::Bulk,
             peer_urls: vec!["http://a:1".into()],
         };
-        insta::assert_snapshot!(hex(&hello.opening()), @"51554f524154450a300000001afd261c0188ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02017f000100eebb0301010a687474703a2f2f613a31");
-        insta::assert_snapshot!(hex(&encoded(&HelloReply::Accepted(identity()))), @"21000000ca92b79d010088ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02017f000100");
-        insta::assert_snapshot!(hex(&encoded(&HelloReply::Rejected("no".into()))), @"05000000e6f9dba40101026e6f");
-        insta::assert_snapshot!(hex(&encoded(&HelloReply::Banned("no".into()))), @"05000000df70f9c60102026e6f");
-        insta::assert_snapshot!(hex(&encoded(&HelloReply::Removed)), @"02000000511c93f10103");
+        insta::assert_snapshot!(hex(&hello.opening()), @"51554f524154450a2e000000a7dd1b310288ef99abc5e88c9111aab30205302e312e3003ccf7020100017f000100eebb0301010a687474703a2f2f613a31");
+        insta::assert_snapshot!(hex(&encoded(&HelloReply::Accepted(identity()))), @"1f000000c1748bd9020088ef99abc5e88c9111aab30205302e312e3003ccf7020100017f000100");
+        insta::assert_snapshot!(hex(&encoded(&HelloReply::Rejected("no".into()))), @"050000001249e8ec0201026e6f");
+        insta::assert_snapshot!(hex(&encoded(&HelloReply::Banned("no".into()))), @"050000002bc0ca8e0202026e6f");
+        insta::assert_snapshot!(hex(&encoded(&HelloReply::Removed)), @"02000000c8b474c50203");
         let member = ClusterMember {
             member: MemberId(5),
             peer_urls: vec!["http://a:1".into()],
@@ -261,8 +261,8 @@ mod tests {
         };
         let members =
             ClusterMembers { cluster: ClusterId(7), members: vec![member], lineage: Some(LineageId(0x7f)) };
-        insta::assert_snapshot!(hex(&encoded(&JoinReply::Accepted(members))), @"15000000d39593c40102070105010a687474703a2f2f613a310100017f");
-        insta::assert_snapshot!(hex(&encoded(&JoinReply::Wait("no".into()))), @"05000000ad62bc020104026e6f");
+        insta::assert_snapshot!(hex(&encoded(&JoinReply::Accepted(members))), @"15000000e4138dd30202070105010a687474703a2f2f613a310100017f");
+        insta::assert_snapshot!(hex(&encoded(&JoinReply::Wait("no".into()))), @"0500000059d28f4a0204026e6f");
     }
 
     /// A hello with a field that a newer release might append.

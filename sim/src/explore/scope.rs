@@ -8,7 +8,7 @@ pub const NAMED: [(&str, &str); 5] = [
     ("elections", "n1=1,n2=1,crashes=1,slow-syncs=1"),
     ("two-changes", "elected,n2=1,changes=2"),
     ("promotion", "elected,learner,n2=1,changes=1,crashes=1,slow-syncs=1"),
-    ("old-disks", "elected,n2=1,writes=1,heartbeats=1,rollbacks=1"),
+    ("old-disks", "elected,witnessed,n2=1,n3=1,rollbacks=1"),
 ];
 
 /// Something that may happen only a limited number of times on each path.
@@ -24,7 +24,7 @@ pub enum Cost {
     SlowSync,
     /// A step ends without a flush, so that its input shares a flush with the next one.
     Batch,
-    /// A member restarts on the disk that it had at the start of the scope.
+    /// A member restarts on the disk that it had before all writes.
     Rollback,
 }
 
@@ -76,6 +76,8 @@ impl Budget {
 pub struct Scope {
     /// At the start, n1 leads term 2, all members have applied its first entry, and no message is under way.
     pub elected: bool,
+    /// After that election, n1 and n2 have committed a write, and n3 has only the receipts for it.
+    pub witnessed: bool,
     /// At the start, n3 is a learner.
     pub learner: bool,
     pub pre_vote: bool,
@@ -97,6 +99,7 @@ impl FromStr for Scope {
         for part in bounds_of(text).split(',') {
             match part {
                 "elected" => scope.elected = true,
+                "witnessed" => scope.witnessed = true,
                 "learner" => scope.learner = true,
                 "pre-vote" => scope.pre_vote = true,
                 _ => {
@@ -122,7 +125,7 @@ fn parse_bound(text: &str) -> Option<(usize, u8)> {
 fn invalid(part: &str) -> String {
     format!(
         "\"{part}\" is not a valid part of a scope: use one of the scopes {}, or a list such as \
-         elected,n2=1,writes=2 with the flags elected, learner and pre-vote, and counts up to 255 for {}",
+         elected,n2=1,writes=2 with the flags elected, witnessed, learner and pre-vote, and counts up to 255 for {}",
         NAMED.map(|(name, _)| name).join(", "),
         Cost::NAMES.join(", ")
     )

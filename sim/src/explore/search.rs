@@ -11,6 +11,8 @@ use super::network::Network;
 use super::properties::check;
 use super::scope::{Budget, Cost, Scope};
 use super::states::{MemberStates, StateId, Step, Stop};
+use quorate_core::consensus::Envelope;
+use quorate_core::types::MemberId;
 use std::collections::HashMap;
 
 /// The number of nodes. Each takes about 200 bytes.
@@ -89,18 +91,35 @@ impl Search {
         if !self.scope.elected {
             return Ok(members);
         }
-        let (mut network, mut delivered) = (Network::default(), Network::default());
-        let mut next = Some((0, Event::Wake));
-        while let Some((member, event)) = next {
-            let (state, sent) = self.states.next(members[member], Step::synced(event))?;
-            (members[member], network) = (state, network.with(sent));
-            let id = network.without(delivered).ids().next().inspect(|id| delivered.insert(*id));
-            next = id.map(|id| (self.states.messages.receiver(id), Event::Receive(id)));
-        }
+        self.play(&mut members, Event::Wake, |_| true)?;
         for member in members.iter_mut().filter(|_| self.scope.has_rollbacks()) {
             *member = self.states.next(*member, Step::synced(Event::Copy))?.0;
         }
+        let events = if self.scope.witnessed { &[Event::Write, Event::Wake][..] } else { &[] };
+        for &event in events {
+            self.play(&mut members, event, |sent| sent.to != MemberId(3) || !sent.message.is_bulk())?;
+        }
         Ok(members)
+    }
+
+    /// Runs an event of n1, and delivers each message that follows and `arrives`, once.
+    fn play(
+        &mut self,
+        members: &mut [StateId; MEMBERS],
+        event: Event,
+        arrives: fn(&Envelope) -> bool,
+    ) -> Result<(), Stop> {
+        let (mut network, mut delivered) = (Network::default(), Network::default());
+        let mut next = Some((0, event));
+        while let Some((member, event)) = next {
+            let (state, sent) = self.states.next(members[member], Step::synced(event))?;
+            (members[member], network) = (state, network.with(sent));
+            let id = network.without(delivered).ids().find(|id| arrives(self.states.messages.get(*id)));
+            next = id
+                .inspect(|id| delivered.insert(*id))
+                .map(|id| (self.states.messages.receiver(id), Event::Receive(id)));
+        }
+        Ok(())
     }
 
     /// The events that may happen next, each with its member and its cost.

@@ -4,9 +4,7 @@
 //! without it, until it meets a witness. And nobody hears of a commit in less than a heartbeat interval.
 
 use super::machine::{Disk, Machine, Run, keys};
-use super::stories::{
-    ALL, NOTICE_TICKS, check_writers, have_or_refuse, mount_all, outgrow_log, wait_for_backup,
-};
+use super::stories::{ALL, NOTICE_TICKS, check_writers, have_or_refuse, outgrow_log, wait_for_backup};
 use super::{Checked, Site};
 use crate::engine::checker::Checker;
 use crate::engine::randomness::{Purpose, Rng};
@@ -39,8 +37,8 @@ struct Accident {
     snapshots: Vec<(usize, Machine)>,
     /// Keys whose commit each member that hears the leader has witnessed.
     keys: BTreeSet<String>,
-    /// The disks at the time of the rollback.
-    newest: [Disk; 3],
+    /// The disks that the rollback has replaced.
+    newest: Vec<(usize, Disk)>,
 }
 
 /// Restarts each of the machines, and copies it at a random moment.
@@ -88,7 +86,7 @@ fn write_beyond(
     site.serve(&[at])?;
     let keys = site.machines[at].disk.keys.clone();
     site.pass(WITNESS_TICKS)?;
-    Ok(Accident { snapshots, keys, newest: ALL.map(|at| site.machines[at].disk.clone()) })
+    Ok(Accident { snapshots, keys, newest: Vec::new() })
 }
 
 impl Accident {
@@ -97,7 +95,7 @@ impl Accident {
         site.stop(&machines);
         ALL.iter().for_each(|at| site.machines[*at].acknowledged = 0);
         for (at, copy) in self.snapshots.drain(..) {
-            site.machines[at] = copy;
+            self.newest.push((at, std::mem::replace(&mut site.machines[at], copy).disk));
             // A replacement would hide what the copy does.
             site.machines[at].flags.auto_join = false;
             site.note(at, "returns to its snapshot");
@@ -108,12 +106,16 @@ impl Accident {
         Ok(())
     }
 
+    /// With their newest disks, the same members must serve again.
     fn repair(self, site: &mut Site) -> Checked {
-        ALL.iter().for_each(|at| site.machines[*at].flags.auto_join = true);
-        site.buckets.iter_mut().for_each(|bucket| bucket.is_unreachable = false);
         site.lagging = None;
-        mount_all(site, self.newest);
-        site.start(&ALL)
+        site.stop(&ALL);
+        self.newest.into_iter().for_each(|(at, disk)| drop(site.mount(at, disk)));
+        site.start(&ALL)?;
+        site.buckets.iter_mut().for_each(|bucket| bucket.is_unreachable = false);
+        site.serve(&ALL)?;
+        ALL.iter().for_each(|at| site.machines[*at].flags.auto_join = true);
+        Ok(())
     }
 }
 
@@ -189,7 +191,6 @@ pub(super) fn of_all(site: &mut Site) -> Checked {
     let mut accident = write_beyond(site, snapshots, 0)?;
     wait_for_backup(site)?;
     without_backup(site);
-    accident.newest = ALL.map(|at| site.machines[at].disk.clone());
     accident.roll_back(site)?;
     // Without its backup, a starting member waits for ten seconds.
     site.pass(if has_memory { NOTICE_TICKS } else { 7 * NOTICE_TICKS })?;

@@ -89,7 +89,7 @@ fn wipe_all(site: &mut Site) -> [Disk; 3] {
     ALL.map(|at| site.mount(at, Disk::default()))
 }
 
-pub(super) fn mount_all(site: &mut Site, disks: [Disk; 3]) -> [Disk; 3] {
+fn mount_all(site: &mut Site, disks: [Disk; 3]) -> [Disk; 3] {
     let previous = ALL.map(|at| site.mount(at, disks[at].clone()));
     set(site, |flags| flags.restore_from = None);
     previous
