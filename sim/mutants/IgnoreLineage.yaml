@@ -1,5 +1,5 @@
 harm: Two clusters with equal flags mix their data.
 changes:
   - file: core/src/cluster/admission/roster.rs
-    old: ours != theirs
+    old: compare(&self.lineage, &theirs) != Relation::Same
     new: "false"

@@ -5,5 +5,5 @@ changes:
     old: known < entries.len()
     new: 'true'
   - file: core/src/consensus/follower.rs
-    old: self.log.term(entry.id.index) == Some(entry.id.term)
+    old: self.has_entry(*mark)
     new: 'false'

@@ -1,9 +1,10 @@
 harm: The applied index is written in another batch than the rows that it covers.
 changes:
   - file: core/src/machine.rs
-    old: mark.write(&mut batch);
+    old: mark.write((self.applier.chain, self.applier.changed), &mut batch);
     new: >-
-      let mut batch = crate::storage::WriteBatch::default(); mark.write(&mut batch); let number =
+      let mut batch = crate::storage::WriteBatch::default();
+      mark.write((self.applier.chain, self.applier.changed), &mut batch); let number =
       self.behind.add(&batch, reached(&self.applier)); out.push(MachineEffect::Persist { number, batch,
       applied: self.applied() });
   - file: core/src/member/state_half.rs

@@ -153,7 +153,8 @@ pub async fn run(client: &Client, options: &Options) -> Result<()> {
     if restore.counts.contains_key(&Action::Keep) {
         print_line("to replace the keys with another value, too, add --overwrite")?;
     }
-    if !options.write {
+    let is_due = |action| restore.counts.contains_key(action);
+    if !options.write && [Action::Create, Action::Replace].iter().any(is_due) {
         print_line("nothing was changed: add --write")?;
     }
     Ok(())

@@ -84,8 +84,8 @@ pub(super) fn open_upgrade(evidence: &Evidence<'_>) -> Option<String> {
     };
     (newest > evidence.level).then(|| {
         format!(
-            "The upgrade is not final: members can still return to the earlier release. {next_step} `quorate \
-             upgrade finalize`."
+            "The upgrade is not final: the cluster has only the features of an earlier release. {next_step} \
+             `quorate upgrade finalize`."
         )
     })
 }
