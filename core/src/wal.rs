@@ -1,5 +1,6 @@
 //! The write-ahead log's format and planning: bytes in, operations out. Nothing here accesses a disk.
 
+mod batch;
 mod cipher;
 mod log;
 mod planner;
@@ -8,6 +9,7 @@ mod recovery;
 #[cfg(test)]
 mod tests;
 
+pub use batch::Batch;
 pub use cipher::Cipher;
 pub use planner::Planner;
 pub use record::{RECORDS_START, WAL_VERSION, is_blank, segment_file_name};

@@ -33,6 +33,7 @@
 mod display;
 mod hub;
 mod interval;
+mod parking;
 mod schedule;
 pub(crate) mod slice;
 mod stream;
@@ -40,6 +41,7 @@ mod unread;
 mod watcher_group;
 
 pub use hub::WatchHub;
+pub use parking::Parking;
 pub use unread::UnreadEvents;
 
 use crate::command::RequestError;

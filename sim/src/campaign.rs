@@ -13,7 +13,7 @@ use crate::campaign::mutants::{COMMAND, Mutants, failing_regression, find_all};
 use crate::campaign::progress::{Campaign, Merged, Progress};
 use crate::campaign::shrink::shrink;
 use crate::campaign::totals::Totals;
-use crate::engine::jobs::{find_first, run_each};
+use crate::engine::jobs::run_each;
 use crate::engine::verdict::{CLEAN, UNDECIDED, VIOLATION};
 use crate::explore;
 use crate::faults::nemesis;
@@ -64,9 +64,6 @@ fn execute(arguments: &Arguments, mutants: Option<&Mutants>) -> Result<u8, Strin
     if let Some(seeds) = &arguments.seeds {
         return run_many(seeds, arguments);
     }
-    if let Some(seeds) = &arguments.sites {
-        return Ok(run_sites(seeds, arguments));
-    }
     if !arguments.merge.is_empty() {
         let shards: Result<Vec<_>, _> = arguments.merge.iter().map(|file| Progress::load(file)).collect();
         let merged = Merged::of(&shards?)?;
@@ -77,7 +74,7 @@ fn execute(arguments: &Arguments, mutants: Option<&Mutants>) -> Result<u8, Strin
     let mut schedule = match (&arguments.replay, &arguments.regression) {
         (Some(file), _) => Schedule::load(file)?,
         (None, Some(name)) => failing_regression(mutants()?, name, arguments)?,
-        (None, None) => nemesis::schedule(arguments.seed.unwrap_or(0)),
+        (None, None) => schedule_of(arguments.seed.unwrap_or(0), arguments),
     };
     if let (Some(name), None, None) = (&schedule.mutant, &mutant, &arguments.regression) {
         println!(
@@ -123,7 +120,8 @@ fn command_without_seed(arguments: &Arguments) -> String {
     let without =
         arguments.without_checker.map_or(String::new(), |checker| format!(" --without-checker {checker}"));
     let check = if arguments.check { " --check" } else { "" };
-    format!("{program}{mutant}{without}{check}")
+    let stories = if arguments.stories { " --stories" } else { "" };
+    format!("{program}{mutant}{without}{check}{stories}")
 }
 
 fn statistics(totals: &Totals, arguments: &Arguments) -> String {
@@ -193,13 +191,9 @@ fn verdict(schedule: &Schedule, outcomes: &Outcomes, arguments: &Arguments) -> O
     (again != outcomes.hash).then(|| format!("two runs have different traces: {} and {again}", outcomes.hash))
 }
 
-fn run_sites(seeds: &Range<u64>, arguments: &Arguments) -> u8 {
-    let Some((seed, violation)) = find_first(seeds.clone(), arguments.jobs, crate::site::run) else {
-        println!("no violation found");
-        return CLEAN;
-    };
-    println!("seed {seed}: violation of {}: {}", violation.checker, violation.text.words);
-    VIOLATION
+fn schedule_of(seed: u64, arguments: &Arguments) -> Schedule {
+    let schedule = nemesis::schedule(seed);
+    if arguments.stories { schedule.only_stories() } else { schedule }
 }
 
 fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
@@ -223,7 +217,7 @@ fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
     print!("{}{merged}", statistics(&merged.totals, arguments));
     println!("{count} seeds took {:.1} s with --jobs {}", begun.elapsed().as_secs_f64(), arguments.jobs);
     if let Some(seed) = merged.totals.verdicts.keys().next() {
-        let schedule = nemesis::schedule(*seed);
+        let schedule = schedule_of(*seed, arguments);
         println!();
         tell(&schedule, &run(&schedule, ignored, None), arguments)?;
         return Ok(VIOLATION);
@@ -245,7 +239,7 @@ fn run_remaining(progress: &mut Progress, arguments: &Arguments) -> Result<(), S
     let (mut saved_at, mut saved) = (begun, Ok(()));
     let run_seed = |position| {
         let seed = seed_of(position);
-        let schedule = nemesis::schedule(seed);
+        let schedule = schedule_of(seed, arguments);
         let outcomes = run(&schedule, arguments.without_checker, None);
         let verdict = verdict(&schedule, &outcomes, arguments);
         bar.inc(1);

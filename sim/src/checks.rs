@@ -3,6 +3,7 @@
 //! A new check is a file with a type that implements [`Check`], and a line in [`all`].
 
 pub mod auth;
+pub mod capacity;
 pub mod check;
 pub mod cluster_time;
 pub mod compaction;
@@ -17,6 +18,7 @@ pub mod history;
 pub mod inspection;
 pub mod invariants;
 pub mod leases;
+pub mod lineage;
 pub mod locks;
 pub mod monitoring;
 pub mod operators;
@@ -45,6 +47,9 @@ use quorate_core::command::{Command, Header, decode_with_header};
 use quorate_core::types::{LogIndex, RequestId, Revision};
 
 fn all(world: &World) -> Vec<Box<dyn Check>> {
+    if world.has_stories() {
+        return vec![Box::new(capacity::CapacityCheck), Box::new(lineage::LineageCheck)];
+    }
     vec![
         Box::<cluster_time::ClusterTimeCheck>::default(),
         Box::<compaction::CompactionCheck>::default(),
@@ -95,6 +100,10 @@ impl Checks {
     }
 
     pub fn on_member(&mut self, world: &World, member: usize, event: &Event) {
+        if world.has_stories() {
+            let cluster = ClusterView { world, logs: &self.logs };
+            return self.others.iter_mut().for_each(|check| check.on_member(&cluster, member, event));
+        }
         self.logs.on_member(world, member, event);
         match *event {
             Event::Started { .. } => {

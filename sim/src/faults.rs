@@ -27,6 +27,8 @@ pub mod schedule;
 pub mod shutdown;
 pub mod snapshots;
 pub mod stall;
+pub mod starts;
+pub mod stories;
 
 inject::faults! {
     auto_join::{AutoJoin},
@@ -47,4 +49,6 @@ inject::faults! {
     shutdown::{Shutdown},
     snapshots::{ReceiverKill, SenderKill, SnapshotCut, SnapshotFlip},
     stall::{StallAll},
+    starts::{CutStarts},
+    stories::{Story},
 }

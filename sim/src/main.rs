@@ -7,7 +7,6 @@
 //! - `report`: the explanation of a run from its recording, as text and as a page
 //! - `explore`: every state of three consensus actors within a small scope
 //! - `run`: connects the parts below, and leads them through the phases of a run
-//! - `site`: the second part of each run, with several clusters, old disks, backups and small machines
 //! - `checks`: read the events of members and clients, and report violations
 //! - `faults`: read the events of members, and return actions
 //! - `clients`: the workload, and the handlers of `web` that serve it
@@ -45,8 +44,6 @@ mod run;
 mod seeds;
 #[cfg(madsim)]
 mod setting;
-#[cfg(madsim)]
-mod site;
 #[cfg(all(test, madsim))]
 mod tests;
 

@@ -17,9 +17,14 @@ use crate::engine::tasks::block_on;
 use crate::engine::verdict::Violation;
 use crate::faults::schedule::Schedule;
 use crate::recording::trace::SharedTraceLog;
+use crate::run::recovery::Remains;
 use crate::run::simulation::{Outcomes, Simulation};
-use crate::site;
-use std::{cell::RefCell, panic, sync::Once, thread};
+use std::{
+    cell::RefCell,
+    panic,
+    sync::{Once, PoisonError},
+    thread,
+};
 
 thread_local! {
     /// Message and place of this thread's first panic.
@@ -54,15 +59,18 @@ pub fn run(schedule: &Schedule, ignored: Option<Checker>, log: Option<SharedTrac
     // The standard library seeds hash maps once per thread, so only a new thread is repeatable.
     let thread = thread::Builder::new().name(SEED_THREAD.into()).spawn(move || {
         let result = panic::catch_unwind(panic::AssertUnwindSafe(|| {
-            let (first, remains) = block_on(seed, async {
-                Box::pin(Simulation::new(schedule, ignored, log.clone()).run()).await
-            });
-            // The second world begins before the end of the first, so it needs a new clock.
-            let mut outcomes = check_recorded(block_on(seed, first.recover(remains, ignored, log)), ignored);
-            // The site must be the same run as with `--sites`.
-            quorate_core::knobs::make_small(0);
-            outcomes.violation =
-                outcomes.violation.or_else(|| site::run(seed).filter(|found| Some(found.checker) != ignored));
+            let mut outcomes = Outcomes::default();
+            if !schedule.has_only_stories() {
+                let (first, remains) = run_world(schedule.clone(), ignored, log.clone());
+                // The second world begins before the end of the first, so it needs a new clock.
+                outcomes =
+                    check_recorded(block_on(seed, first.recover(remains, ignored, log.clone())), ignored);
+            }
+            for stories in schedule.story_worlds() {
+                if outcomes.violation.is_none() {
+                    outcomes.add(run_stories(stories, ignored, log.as_ref()), 0);
+                }
+            }
             outcomes
         }));
         result.map_err(|_| PANIC.with(|place| place.borrow_mut().take()).unwrap_or_else(|| "panic".into()))
@@ -77,6 +85,29 @@ pub fn run(schedule: &Schedule, ignored: Option<Checker>, log: Option<SharedTrac
         });
         Outcomes { violation, ..Outcomes::default() }
     })
+}
+
+fn run_world(
+    schedule: Schedule,
+    ignored: Option<Checker>,
+    log: Option<SharedTraceLog>,
+) -> (Outcomes, Option<Box<Remains>>) {
+    block_on(schedule.seed, async { Box::pin(Simulation::new(schedule, ignored, log).run()).await })
+}
+
+/// A report has one timeline. So this world replaces the earlier ones in the trace, unless it passes.
+fn run_stories(schedule: Schedule, ignored: Option<Checker>, log: Option<&SharedTraceLog>) -> Outcomes {
+    let exchange = |worlds| {
+        log.map(|log| {
+            std::mem::replace(&mut log.lock().unwrap_or_else(PoisonError::into_inner).worlds, worlds)
+        })
+    };
+    let earlier = exchange(Vec::new());
+    let (outcomes, _) = run_world(schedule, ignored, log.cloned());
+    if let Some(earlier) = earlier.filter(|earlier| !earlier.is_empty() && outcomes.violation.is_none()) {
+        exchange(earlier);
+    }
+    outcomes
 }
 
 fn check_recorded(mut outcomes: Outcomes, ignored: Option<Checker>) -> Outcomes {

@@ -11,6 +11,7 @@ use crate::faults::{
     AutoJoin, ClockStep, Inspect, JournalRot, Kill, LeaseDrift, LoseStates, ReadError, Reconfigure, RowRot,
     Shortage, Wipe,
 };
+use crate::faults::{CutStarts, Mislay, Symmetric, inject::Inject as _};
 use crate::faults::{
     Fault,
     auto_join::Arrival,
@@ -18,7 +19,6 @@ use crate::faults::{
     operator::Change,
     schedule::{Schedule, ScheduledFault},
 };
-use crate::faults::{Mislay, Symmetric};
 use crate::recording::trace::SharedTraceLog;
 use crate::run::run;
 use crate::run::simulation::Outcomes;
@@ -384,6 +384,19 @@ fn members_survive_lost_syncs_and_repair_flipped_bits() {
 fn writes_and_failovers_meet_their_latency_bounds() {
     let outcomes = pass(&load("latency"));
     assert!(outcomes.elections > 1, "the measurement kills a leader");
+}
+
+#[test]
+fn several_clusters_stay_apart_and_small_machines_recover() {
+    for seed in seeds(runs(10, 100)) {
+        pass(&nemesis::schedule(seed).only_stories());
+    }
+}
+
+#[test]
+fn a_member_starts_although_the_power_fails_at_each_step() {
+    let cut = |at| at_ms(at, Fault::CutStarts(CutStarts { member: 1, ms: 8_000 }));
+    check_matter(quiet(vec![cut(0), cut(10_000)]), &[CutStarts::CLASS]);
 }
 
 /// A saved schedule with other random delays.

@@ -1,6 +1,7 @@
-//! The trait between the client API and a member. `node` implements it for real members. The tests implement
-//! it for a member without a disk.
+//! The trait between the client API and a member. Real and simulated members implement it with [`requests`]. The
+//! tests implement it for a member without a disk.
 
+pub mod requests;
 pub mod watch_stream;
 
 use quorate_core::{

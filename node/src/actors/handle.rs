@@ -15,14 +15,15 @@ use crate::storage::state::{HELD_WRITE_BYTES, Unfinished};
 use crate::{clock::Clock, storage::state::FjallReader};
 use quorate_config::identity::added_member_id;
 use quorate_core::{
-    command::{Command, Member, Proposable as _, Reply, RequestError},
+    command::{Command, Member, Reply, RequestError},
     kv::lease::{LeaseCall, LeaseTime},
-    machine::{View, check_and_prepare},
+    machine::View,
     member::{Body, INPUTS_PER_FLUSH, LocalRequestId, LogInput, MemberReply, Request},
     types::{MemberId, Revision, StreamId, WallMs, entry::MembershipChange, timeline::Timeline},
 };
 use quorate_web::backend::{
     Backend, Consistency, Context, Peers, Status,
+    requests::{self, Host, RequestSettings},
     watch_stream::{self, WatchReceiver, WatchSender},
 };
 use std::{
@@ -31,7 +32,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant, SystemTime},
+    time::{Instant, SystemTime},
 };
 use tokio::{
     sync::{
@@ -44,8 +45,6 @@ use tokio::{
 const _: () =
     assert!(INPUTS_PER_FLUSH <= INBOX_INPUTS, "the inbox must have room for the inputs of one flush");
 
-/// The first pause before a write is proposed again. It doubles each time.
-const FULL_LOG_PAUSE: Duration = Duration::from_millis(50);
 /// Number of locks of [`PendingReplies`], so that threads seldom wait for each other.
 const SHARDS: usize = 16;
 
@@ -84,40 +83,7 @@ impl MemberHandle {
     /// # Errors
     /// The error of the member.
     pub async fn request(&self, body: Body, context: Context) -> Result<MemberReply, RequestError> {
-        self.timed_request(body, context, &mut Timeline::default()).await
-    }
-
-    async fn timed_request(
-        &self,
-        body: Body,
-        context: Context,
-        timeline: &mut Timeline,
-    ) -> Result<MemberReply, RequestError> {
-        let (local_id, reply) = self.shared.pending_replies.register(&self.replies);
-        let _pending = PendingRequest { handle: self, local_id };
-        let now = Instant::now();
-        let own = now + self.shared.member.request_timeout;
-        let until = context.deadline.map_or(own, |theirs| theirs.min(own));
-        // The same deadline on the clock of the member.
-        let remaining = context.deadline.map(|theirs| theirs.saturating_duration_since(now));
-        let deadline = remaining.map(|remaining| Clock.now().monotonic + remaining);
-        let request = Request { local_id, deadline, require_leader: context.require_leader, body };
-        // If the worker or the member has ended, the process is ending.
-        let _ = self.requests.send((LogInput::Client(request), until));
-        #[expect(clippy::disallowed_methods, reason = "a reply is lost only when the process ends")]
-        let (answer, passed) = reply.await.unwrap_or((Err(RequestError::outcome_unknown(false)), *timeline));
-        *timeline = passed;
-        answer
-    }
-
-    /// Holds a write back while the state store is too far behind for its size. That takes at most half of the
-    /// write's time, and never fails it.
-    async fn wait_for_store(&self, bytes: u64, deadline: Option<Instant>) {
-        let now = Instant::now();
-        let own = self.shared.member.request_timeout;
-        let time = deadline.map_or(own, |theirs| own.min(theirs.saturating_duration_since(now)));
-        let mut held = self.shared.held_write_bytes.subscribe();
-        let _ = timeout_at((now + time / 2).into(), held.wait_for(|held| bytes < *held)).await;
+        self.send(body, context, &mut Timeline::default()).await
     }
 
     fn purge_log(&self) -> Result<oneshot::Receiver<()>, RequestError> {
@@ -148,6 +114,51 @@ impl Drop for PendingRequest<'_> {
     }
 }
 
+impl Host for MemberHandle {
+    fn settings(&self) -> RequestSettings {
+        let member = &self.shared.member;
+        RequestSettings {
+            member: member.member,
+            max_request_bytes: member.max_request_bytes,
+            request_timeout: member.request_timeout,
+            election_timeout: member.election_timeout,
+        }
+    }
+
+    async fn send(
+        &self,
+        body: Body,
+        context: Context,
+        timeline: &mut Timeline,
+    ) -> Result<MemberReply, RequestError> {
+        let (local_id, reply) = self.shared.pending_replies.register(&self.replies);
+        let _pending = PendingRequest { handle: self, local_id };
+        let now = Instant::now();
+        let own = now + self.shared.member.request_timeout;
+        let until = context.deadline.map_or(own, |theirs| theirs.min(own));
+        // The same deadline on the clock of the member.
+        let remaining = context.deadline.map(|theirs| theirs.saturating_duration_since(now));
+        let deadline = remaining.map(|remaining| Clock.now().monotonic + remaining);
+        let request = Request { local_id, deadline, require_leader: context.require_leader, body };
+        // If the worker or the member has ended, the process is ending.
+        let _ = self.requests.send((LogInput::Client(request), until));
+        #[expect(clippy::disallowed_methods, reason = "a reply is lost only when the process ends")]
+        let (answer, passed) = reply.await.unwrap_or((Err(RequestError::outcome_unknown(false)), *timeline));
+        *timeline = passed;
+        answer
+    }
+
+    fn held_write_bytes(&self, bytes: u64) -> Option<watch::Receiver<u64>> {
+        let held = &self.shared.held_write_bytes;
+        (bytes >= HELD_WRITE_BYTES && bytes >= *held.borrow()).then(|| held.subscribe())
+    }
+
+    async fn compaction_finished(&self, revision: Revision) -> Result<(), RequestError> {
+        let mut finished = self.shared.compaction_finished.subscribe();
+        finished.wait_for(|finished| *finished >= revision).await.map(drop).map_err(|_| RequestError::Stopped)
+    }
+}
+
 impl Backend for MemberHandle {
     type Reader = FjallReader;
 
@@ -157,38 +168,13 @@ impl Backend for MemberHandle {
         context: Context,
         timeline: &mut Timeline,
     ) -> Result<Reply, RequestError> {
-        let member = &self.shared.member;
-        let prepared = check_and_prepare(
-            &self.current(),
-            member.member,
-            context.caller,
-            &command,
-            context.request_bytes,
-            member.max_request_bytes,
-        )?;
+        let prepared = requests::prepare(self, &command, context)?;
         drop(command);
-        let bytes = prepared.growth_bytes;
-        if bytes >= HELD_WRITE_BYTES && bytes >= *self.shared.held_write_bytes.borrow() {
-            Box::pin(self.wait_for_store(bytes, context.deadline)).await;
-        }
-        // A proposal that a full log has rejected had no effect, so it waits and is proposed again.
-        let mut until = context.deadline;
-        let mut pause = FULL_LOG_PAUSE;
-        let answer = loop {
-            let answer = self.timed_request(Body::Propose(prepared.clone()), context, timeline).await;
-            if !matches!(answer, Err(RequestError::TooManyRequests(_)))
-                || *until.get_or_insert_with(|| Instant::now() + member.request_timeout)
-                    < Instant::now() + pause
-            {
-                break answer;
-            }
-            Box::pin(tokio::time::sleep(pause)).await;
-            pause = (pause * 2).min(member.election_timeout);
-        };
+        let answer = requests::propose(self, prepared, context, timeline).await;
         if answer.as_ref().is_err_and(is_failed_proposal) {
             self.shared.proposals_failed.inc();
         }
-        answer.map(MemberReply::into_reply)
+        answer
     }
 
     async fn view(
@@ -197,12 +183,7 @@ impl Backend for MemberHandle {
         context: Context,
         timeline: &mut Timeline,
     ) -> Result<Arc<View<FjallReader>>, RequestError> {
-        if consistency == Consistency::Linearizable {
-            self.timed_request(Body::Read, context, timeline).await?;
-        }
-        let view = self.current();
-        view.check_not_diverged()?;
-        Ok(view)
+        requests::view(self, consistency, context, timeline).await
     }
 
     fn current(&self) -> Arc<View<FjallReader>> {
@@ -210,7 +191,7 @@ impl Backend for MemberHandle {
     }
 
     async fn lease(&self, call: LeaseCall, context: Context) -> Result<Option<LeaseTime>, RequestError> {
-        self.request(Body::Lease(call), context).await.map(MemberReply::into_lease_time)
+        requests::lease(self, call, context).await
     }
 
     fn watch(&self, _context: Context) -> (WatchSender, WatchReceiver) {
@@ -257,7 +238,7 @@ impl Backend for MemberHandle {
         change: MembershipChange,
         context: Context,
     ) -> Result<Vec<Member>, RequestError> {
-        Ok(MembershipChange::unpack(self.request(Body::Reconfigure(change), context).await?.into_reply()))
+        requests::reconfigure(self, change, context).await
     }
 
     fn new_member_id(&self, peer_urls: &[String]) -> MemberId {
@@ -268,22 +249,11 @@ impl Backend for MemberHandle {
     }
 
     async fn transfer(&self, target: MemberId, context: Context) -> Result<(), RequestError> {
-        self.request(Body::Transfer(target), context).await.map(drop)
+        requests::transfer(self, target, context).await
     }
 
-    /// As in etcd, only the deadline of the caller applies, because the compaction of a large store may take
-    /// longer than other requests.
-    #[expect(clippy::disallowed_methods, reason = "the member has answered, and only this wait times out")]
     async fn compacted_physically(&self, revision: Revision, context: Context) -> Result<(), RequestError> {
-        let mut finished = self.shared.compaction_finished.subscribe();
-        let finished = finished.wait_for(|finished| *finished >= revision);
-        let finished = match context.deadline {
-            Some(deadline) => {
-                timeout_at(deadline.into(), finished).await.map_err(|_| RequestError::timed_out())?
-            }
-            None => finished.await,
-        };
-        finished.map(drop).map_err(|_| RequestError::Stopped)
+        requests::compacted_physically(self, revision, context).await
     }
 
     async fn defragment(&self, context: Context) -> Result<(), RequestError> {
@@ -412,6 +382,7 @@ impl PendingReplies {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
 
     const LONG: Duration = Duration::from_secs(3_600);
 

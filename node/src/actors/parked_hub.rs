@@ -5,7 +5,7 @@ use crate::{clock::Clock, storage::state::FjallReader};
 use actix::ArbiterHandle;
 use quorate_core::{
     machine::View,
-    watch::{Hub, HubEffect, HubInput},
+    watch::{Hub, HubEffect, Parking},
 };
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
@@ -23,7 +23,6 @@ impl ParkedHub {
         mut views: watch::Receiver<Arc<View<FjallReader>>>,
         wake: impl FnOnce() + Send + 'static,
     ) -> Self {
-        let deadline = hub.deadline();
         let content = Arc::new(Mutex::new(Some((hub, Vec::new()))));
         let parked = Self(Arc::clone(&content));
         // A view may have been published since the last step of the hub.
@@ -33,8 +32,7 @@ impl ParkedHub {
                 let view = views.borrow_and_update().clone();
                 let mut content = content.lock().unwrap_or_else(PoisonError::into_inner);
                 let Some((hub, effects)) = content.as_mut() else { return };
-                hub.step(Clock.now(), HubInput::Published(view), effects);
-                if !effects.is_empty() || hub.deadline() != deadline || hub.behind() > 0 {
+                if Parking::step(hub, Clock.now(), view, effects) {
                     return wake();
                 }
             }

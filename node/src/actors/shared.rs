@@ -114,12 +114,7 @@ impl Shared {
 
     /// Publishes a state to all readers.
     pub(super) fn publish(&self, view: Arc<View<FjallReader>>) {
-        let v2_index = view.v2_index();
-        let is_trusted = view.check_not_diverged().is_ok();
-        // Waiters for the v2 index are also woken when a diverged state becomes valid again, because they
-        // missed the changes in between.
-        let is_back = self.view.send_replace(view).check_not_diverged().is_err() && is_trusted;
-        self.v2_index.send_if_modified(|index| std::mem::replace(index, v2_index) != v2_index || is_back);
+        quorate_web::backend::requests::publish(&self.view, &self.v2_index, view);
     }
 
     #[must_use]

@@ -13,7 +13,7 @@ use actix::{Actor, ArbiterHandle, AsyncContext, Context, Handler, StreamHandler}
 use quorate_core::{
     machine::View,
     types::{Monotonic, StreamId},
-    watch::{Hub, HubEffect, HubInput, HubLimits},
+    watch::{Hub, HubEffect, HubInput, HubLimits, Parking},
 };
 use quorate_web::backend::watch_stream::{HubRequest, ResponseSender};
 use std::{collections::HashMap, sync::Arc, time::Duration};
@@ -23,8 +23,6 @@ use tokio::sync::{mpsc, watch};
 pub(crate) const HUB_REQUESTS: usize = 4_096;
 /// Maximum pause after a turn. A longer turn means that the process was suspended.
 const REST_MAX: Duration = Duration::from_millis(20);
-/// A hub is parked after this many views in a row without a response.
-const IDLE_VIEWS: usize = 16;
 
 /// The queue of a worker's hub.
 #[derive(Clone, Debug)]
@@ -44,7 +42,7 @@ pub(crate) struct HubActor {
     /// Has the hub instead, while it is idle.
     parked: Option<ParkedHub>,
     parking_thread: ArbiterHandle,
-    idle_views: usize,
+    parking: Parking,
     limits: HubLimits,
     shared: Arc<Shared>,
     queue: Option<mpsc::Receiver<HubRequest>>,
@@ -91,7 +89,7 @@ impl HubActor {
             hub: None,
             parked: None,
             parking_thread,
-            idle_views: 0,
+            parking: Parking::default(),
             limits,
             shared,
             queue: Some(queue),
@@ -107,9 +105,7 @@ impl HubActor {
     }
 
     fn park_if_idle(&mut self, ctx: &Context<Self>) {
-        let is_idle = |hub: &mut Hub<_>| {
-            self.idle_views >= IDLE_VIEWS && hub.behind() == 0 && hub.deadline() > Clock.now().monotonic
-        };
+        let is_idle = |hub: &mut Hub<_>| self.parking.is_due(hub, Clock.now().monotonic);
         if let Some(hub) = self.hub.take_if(is_idle) {
             let actor = ctx.address();
             let views = self.shared.view.subscribe();
@@ -123,7 +119,7 @@ impl HubActor {
     fn resume(&mut self) {
         if let Some((hub, effects)) = self.parked.take().map(ParkedHub::resume) {
             self.hub = Some(hub);
-            self.idle_views = 0;
+            self.parking = Parking::default();
             self.effects.extend(effects);
         }
     }
@@ -238,7 +234,7 @@ impl StreamHandler<Arc<View<FjallReader>>> for HubActor {
     fn handle(&mut self, view: Arc<View<FjallReader>>, ctx: &mut Self::Context) {
         self.resume();
         self.step(HubInput::Published(view));
-        self.idle_views = if self.effects.is_empty() { self.idle_views + 1 } else { 0 };
+        self.parking.on_view(&self.effects);
         self.flush(ctx);
         self.park_if_idle(ctx);
     }

@@ -22,7 +22,7 @@ use prometheus_client::{
 use quorate_core::{
     storage::WalOp,
     types::{SegmentId, WriteNumber},
-    wal::segment_file_name,
+    wal::{Batch, segment_file_name},
 };
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -39,13 +39,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Maximum number of writes that are taken from the queue at once. `core` hands over no more than this, so on a slow
-/// disk a write waits only for the running sync and its own.
-const WRITES_PER_BATCH: usize = 128;
 /// Maximum number of queued writes. Above this, callers block.
 pub const QUEUED_WRITES: usize = 1_024;
-/// Adjacent writes are merged up to this size, below which a copy is cheaper than a system call.
-const JOINED_BYTES: usize = 16 << 10;
 /// Total size of the segments above which a warning is logged: one and a half times the maximum kept for slow
 /// followers ([`quorate_core::consensus::Limits::kept_bytes_max`]). Above this, either the syncs of the state
 /// store or the applied index are far behind.
@@ -389,13 +384,10 @@ struct WalWriter<L> {
 
 impl<L: WalListener> WalWriter<L> {
     fn run(mut self, queue: mpsc::Receiver<(WriteNumber, Vec<WalOp>)>) {
-        while let Ok((mut newest, mut ops)) = queue.recv() {
-            for (number, more) in queue.try_iter().take(WRITES_PER_BATCH - 1) {
-                newest = number;
-                ops.extend(more);
-            }
+        while let Some(Batch { newest, ops }) = Batch::take(queue.recv().into_iter().chain(queue.try_iter()))
+        {
             self.listener.writing();
-            match self.carry_out(&group(ops)) {
+            match self.carry_out(&ops) {
                 Ok(()) => self.listener.durable(newest),
                 Err(error) => return self.listener.failed(error),
             }
@@ -485,30 +477,6 @@ impl<L: WalListener> WalWriter<L> {
     fn path(&self, segment: SegmentId) -> PathBuf {
         self.directory.join(segment_file_name(segment))
     }
-}
-
-/// Group commit: consecutive writes to a segment share the last sync, and small adjacent writes are merged.
-fn group(ops: Vec<WalOp>) -> Vec<WalOp> {
-    let mut grouped: Vec<WalOp> = Vec::with_capacity(ops.len());
-    for mut op in ops {
-        if let (WalOp::WriteAt { segment, .. }, Some(WalOp::Sync { segment: synced })) = (&op, grouped.last())
-            && segment == synced
-            && matches!(grouped[..], [.., WalOp::WriteAt { .. }, WalOp::Sync { .. }])
-        {
-            grouped.pop();
-            if let WalOp::WriteAt { offset, bytes, .. } = &mut op
-                && let Some(WalOp::WriteAt { offset: begin, bytes: before, .. }) = grouped.last()
-                && begin + before.len() as u64 == *offset
-                && before.len() + bytes.len() <= JOINED_BYTES
-            {
-                *offset = *begin;
-                *bytes = [&before[..], &bytes[..]].concat().into();
-                grouped.pop();
-            }
-        }
-        grouped.push(op);
-    }
-    grouped
 }
 
 fn sync_directory(directory: &Path) -> Result<(), WalError> {

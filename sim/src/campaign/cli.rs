@@ -23,9 +23,9 @@ pub struct Arguments {
     /// Run the seeds from FROM to TO, TO not included
     #[arg(long, group = "what", value_parser = range, value_name = "FROM..TO")]
     pub seeds: Option<Range<u64>>,
-    /// Run only the short second part of these seeds: several clusters with old disks and backups, and small machines
-    #[arg(long, group = "what", value_parser = range, value_name = "FROM..TO")]
-    pub sites: Option<Range<u64>>,
+    /// With --seed, --seeds or --mutants: run only the stories, which have several clusters, old disks, backups or small machines
+    #[arg(long)]
+    pub stories: bool,
     /// Run a schedule that was saved with --save or written by hand
     #[arg(long, group = "what", value_name = "FILE")]
     pub replay: Option<PathBuf>,

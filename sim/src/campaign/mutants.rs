@@ -3,11 +3,10 @@
 use super::cli::Arguments;
 use super::regressions::saved;
 use super::shrink::neighbour;
-use super::{CLEAN, VIOLATION};
+use super::{CLEAN, VIOLATION, schedule_of};
 use crate::engine::checker::Checker;
 use crate::engine::jobs::find_first;
 use crate::explore;
-use crate::faults::nemesis;
 use crate::faults::schedule::Schedule;
 use crate::run::run;
 use anstream::println;
@@ -111,10 +110,11 @@ pub fn find_all(mutants: &Mutants, names: &[String], arguments: &Arguments) -> R
 }
 
 fn failing_seed(name: &str, arguments: &Arguments) -> Option<Schedule> {
-    let (seed, checker) =
-        find_first(0..arguments.seeds_max, arguments.jobs, |seed| failed_check(&nemesis::schedule(seed)))?;
+    let (seed, checker) = find_first(0..arguments.seeds_max, arguments.jobs, |seed| {
+        failed_check(&schedule_of(seed, arguments))
+    })?;
     println!("{name:<27} found by {checker} in seed {seed}");
-    Some(nemesis::schedule(seed))
+    Some(schedule_of(seed, arguments))
 }
 
 fn test_finds(test: &str, name: &str, switch: usize) -> Result<bool, String> {

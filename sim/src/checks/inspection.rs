@@ -4,6 +4,7 @@
 use crate::engine::checker::Checker;
 use crate::engine::counters::FaultClass;
 use crate::engine::text::about;
+use crate::member::backup::through_snapshot;
 use crate::member::world::World;
 use crate::recording::words;
 use bytes::Bytes;
@@ -12,9 +13,8 @@ use quorate_core::kv::auth::Caller;
 use quorate_core::kv::browse::{Child, PAGE_ENTRIES_MAX, Past, Scope};
 use quorate_core::kv::mvcc::{EncodedKeyValue, EventKind};
 use quorate_core::machine::{self, Machine, MachineLimits, MachineSettings, verify};
-use quorate_core::storage::WriteBatch;
 use quorate_core::types::{Incarnation, KeyRange, LeaseId, MemberId, Revision};
-use quorate_etcd::{BackupWalk, Database, Destination, EtcdState, FileBytes, Importer, Versions};
+use quorate_etcd::Destination;
 use quorate_testkit::MemoryStore;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -22,13 +22,12 @@ use std::fmt::Display;
 /// More pages than any listing of a run has.
 const PAGES_MAX: usize = 1_000;
 const SEARCHED_BYTE: u8 = b'7';
-const BACKUP_PIECE_BYTES: usize = 16 << 10;
 
 type View = machine::View<MemoryStore>;
 type Checked<T = ()> = Result<T, Failure>;
 
 /// A difference, or the error of a read.
-pub(crate) struct Failure(pub String);
+struct Failure(String);
 
 impl<E: Display> From<E> for Failure {
     fn from(error: E) -> Self {
@@ -153,37 +152,6 @@ fn browse_history(view: &View, caller: Caller, scope: &Scope) -> Checked {
         compare(&list, children.into_iter().map(|child| child.path), expected, key)?;
     }
     Ok(())
-}
-
-struct Backup(Vec<u8>);
-
-impl FileBytes for Backup {
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, String> {
-        Ok(self.0.get(offset as usize..offset as usize + bytes).ok_or("the file is too short")?.to_vec())
-    }
-
-    fn bytes(&self) -> u64 {
-        self.0.len() as u64
-    }
-}
-
-/// Saves a state as a snapshot file, and imports that file.
-pub(crate) fn through_snapshot(view: &View, to: &Destination) -> Checked<MemoryStore> {
-    let mut walk = BackupWalk::begin(view, Versions::of_release("3.7").expect("a known release"));
-    let database = Database::open(Backup(pages(|_| {
-        let piece = walk.advance(view, BACKUP_PIECE_BYTES).map_err(words::variant)?;
-        let next = (!piece.is_empty()).then_some(());
-        Ok((piece, next))
-    })?))?;
-    let (state, mut store) = (EtcdState::read(&database)?, MemoryStore::default());
-    let mut write = |batch: WriteBatch| {
-        store.write(&batch);
-        Ok::<(), String>(())
-    };
-    let mut importer = Importer::begin(&state, to, database.newest_revision()?);
-    importer.take_all(&database, &mut write)?;
-    importer.finish(&state, to, &mut write)?;
-    Ok(store)
 }
 
 fn restore(view: &View) -> Checked {

@@ -8,7 +8,7 @@ use crate::checks::ensure::ensure;
 use crate::checks::invariants::HardState;
 use crate::engine::checker::Checker;
 use crate::member::event::Event;
-use crate::member::start::recover;
+use crate::member::files::recover;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::cluster::start::{LogFound, StateFound};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, stored_applied};

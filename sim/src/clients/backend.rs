@@ -1,10 +1,11 @@
 //! A simulated member as the backend of the handlers of `web`.
 
-use crate::clients::effect::{Effect, QueueEvent, ReplySender, emit, wait_for};
+use crate::clients::effect::{Effect, QueueEvent, emit, wait_for};
 use crate::clients::event::CallEvent;
 use crate::member::members::{index_of, peer_urls};
-use quorate_core::command::{Command, Member, OpReply, Proposable as _, Reply, RequestError};
+use quorate_core::command::{Command, Member, OpReply, Reply, RequestError, prepare};
 use quorate_core::consensus::RaftStatus;
+use quorate_core::kv::auth::Caller;
 use quorate_core::kv::lease::{LeaseCall, LeaseTime};
 use quorate_core::machine::View;
 use quorate_core::member::{Body, MemberReply};
@@ -12,6 +13,7 @@ use quorate_core::types::entry::MembershipChange;
 use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{ClusterId, MemberId, Revision, StreamId, WallMs};
 use quorate_testkit::MemoryStore;
+use quorate_web::backend::requests::{self, Host, RequestSettings};
 use quorate_web::backend::watch_stream::{self, WatchMetrics, WatchReceiver, WatchSender};
 use quorate_web::backend::{Backend, Consistency, Context, Peers, Status};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,7 +27,8 @@ pub struct SimBackend(Arc<Mutex<Published>>);
 
 #[derive(Debug)]
 struct Published {
-    view: SharedView,
+    settings: RequestSettings,
+    view: watch::Sender<SharedView>,
     raft: RaftStatus,
     v2_index: watch::Sender<u64>,
     streams: u64,
@@ -34,17 +37,24 @@ struct Published {
 }
 
 impl SimBackend {
-    pub fn new(view: SharedView, raft: RaftStatus) -> Self {
-        let v2_index = watch::Sender::new(view.v2_index());
-        Self(Arc::new(Mutex::new(Published { view, raft, v2_index, streams: 0, clocks: Vec::new() })))
+    pub fn new(settings: RequestSettings, view: SharedView, raft: RaftStatus) -> Self {
+        let (v2_index, view) = (watch::Sender::new(view.v2_index()), watch::Sender::new(view));
+        Self(Arc::new(Mutex::new(Published {
+            settings,
+            view,
+            raft,
+            v2_index,
+            streams: 0,
+            clocks: Vec::new(),
+        })))
     }
 
     pub fn publish(&self, view: &SharedView, raft: RaftStatus) {
-        let (mut published, index) = (self.published(), view.v2_index());
-        // As in a real member: waiters got no event from a diverged state, and its repair may leave the index as it was.
-        let is_back = published.view.check_not_diverged().is_err() && view.check_not_diverged().is_ok();
-        (published.view, published.raft) = (Arc::clone(view), raft);
-        published.v2_index.send_if_modified(|before| std::mem::replace(before, index) != index || is_back);
+        let mut published = self.published();
+        published.raft = raft;
+        if !Arc::ptr_eq(view, &published.view.borrow()) {
+            requests::publish(&published.view, &published.v2_index, Arc::clone(view));
+        }
     }
 
     pub fn set_clocks(&self, clocks: impl Iterator<Item = WallMs>) {
@@ -58,45 +68,77 @@ impl SimBackend {
     }
 }
 
-async fn ask(effect: impl FnOnce(ReplySender) -> Effect) -> Answer<MemberReply> {
-    let (sender, reply) = oneshot::channel();
-    emit(effect(sender));
-    let answer = reply.await.expect("a task ends with its process");
-    answer.inspect_err(|error| emit(Effect::Call(CallEvent::Rejected(error.clone()))))
+/// Tells the checks that a handler has got this error.
+fn note(error: &RequestError) {
+    emit(Effect::Call(CallEvent::Rejected(error.clone())));
+}
+
+impl Host for SimBackend {
+    fn settings(&self) -> RequestSettings {
+        self.published().settings
+    }
+
+    async fn send(&self, body: Body, context: Context, _: &mut Timeline) -> Answer<MemberReply> {
+        let (sender, reply) = oneshot::channel();
+        emit(Effect::Request(body, context, sender));
+        reply.await.expect("a task ends with its process").inspect_err(note)
+    }
+
+    /// Only the tables of fjall fall behind.
+    fn held_write_bytes(&self, _: u64) -> Option<watch::Receiver<u64>> {
+        None
+    }
+
+    async fn compaction_finished(&self, revision: Revision) -> Answer<()> {
+        wait_for(move |hold| Effect::AwaitCompaction(revision, hold)).await;
+        Ok(())
+    }
 }
 
 impl Backend for SimBackend {
     type Reader = MemoryStore;
 
-    async fn propose(&self, command: Command, context: Context, _: &mut Timeline) -> Answer<Reply> {
-        let answer = ask(move |to| Effect::Propose(Box::new(command), context, to)).await;
+    async fn propose(&self, command: Command, context: Context, timeline: &mut Timeline) -> Answer<Reply> {
+        let prepared =
+            requests::prepare(self, &command, context).or_else(|error| match (error, context.caller) {
+                // Half of the permissions are checked only when the command is applied. The log cannot hold a bad token.
+                (RequestError::Auth(_), Caller::User(_) | Caller::Anonymous)
+                    if context.request_bytes % 2 == 1 =>
+                {
+                    Ok(prepare(context.caller, &command))
+                }
+                (error, _) => Err(error),
+            });
+        let answer = match prepared.inspect_err(note) {
+            Ok(prepared) => requests::propose(self, prepared, context, timeline).await,
+            Err(error) => Err(error),
+        };
         match &answer {
             // A handler may fail to read the rest of an incomplete reply.
-            Ok(MemberReply::Applied(Reply::Txn(txn)))
-                if txn.succeeded && txn.responses.iter().all(OpReply::is_complete) =>
-            {
+            Ok(Reply::Txn(txn)) if txn.succeeded && txn.responses.iter().all(OpReply::is_complete) => {
                 emit(Effect::Queue(QueueEvent::Written(txn.revision)))
             }
             Ok(_) => {}
             Err(_) => emit(Effect::Queue(QueueEvent::WriteFailed)),
         }
-        answer.map(MemberReply::into_reply)
+        answer
     }
 
-    async fn view(&self, consistency: Consistency, context: Context, _: &mut Timeline) -> Answer<SharedView> {
-        if consistency == Consistency::Linearizable {
-            ask(move |to| Effect::Request(Body::Read, context, to)).await?;
-        }
-        let view = self.current();
-        view.check_not_diverged().map(|()| view)
+    async fn view(
+        &self,
+        consistency: Consistency,
+        context: Context,
+        timeline: &mut Timeline,
+    ) -> Answer<SharedView> {
+        requests::view(self, consistency, context, timeline).await
     }
 
     fn current(&self) -> SharedView {
-        Arc::clone(&self.published().view)
+        self.published().view.borrow().clone()
     }
 
     async fn lease(&self, call: LeaseCall, context: Context) -> Answer<Option<LeaseTime>> {
-        ask(move |to| Effect::Request(Body::Lease(call), context, to)).await.map(MemberReply::into_lease_time)
+        requests::lease(self, call, context).await
     }
 
     fn watch(&self, _: Context) -> (WatchSender, WatchReceiver) {
@@ -119,9 +161,8 @@ impl Backend for SimBackend {
         self.published().clocks[index_of(member)]
     }
 
-    async fn compacted_physically(&self, revision: Revision, _: Context) -> Answer<()> {
-        wait_for(move |hold| Effect::AwaitCompaction(revision, hold)).await;
-        Ok(())
+    async fn compacted_physically(&self, revision: Revision, context: Context) -> Answer<()> {
+        requests::compacted_physically(self, revision, context).await.inspect_err(note)
     }
 
     async fn defragment(&self, _: Context) -> Answer<()> {
@@ -133,8 +174,7 @@ impl Backend for SimBackend {
     }
 
     async fn reconfigure(&self, change: MembershipChange, context: Context) -> Answer<Vec<Member>> {
-        let reply = ask(move |to| Effect::Request(Body::Reconfigure(change), context, to)).await?;
-        Ok(MembershipChange::unpack(reply.into_reply()))
+        requests::reconfigure(self, change, context).await
     }
 
     /// Each host has its id before it is added.
@@ -144,6 +184,6 @@ impl Backend for SimBackend {
     }
 
     async fn transfer(&self, target: MemberId, context: Context) -> Answer<()> {
-        ask(move |to| Effect::Request(Body::Transfer(target), context, to)).await.map(drop)
+        requests::transfer(self, target, context).await
     }
 }

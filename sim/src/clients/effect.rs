@@ -8,7 +8,7 @@ use crate::engine::clock::Nanos;
 use crate::engine::randomness::{Purpose, Rng};
 use futures::future::{BoxFuture, FutureExt as _, LocalBoxFuture};
 use quorate_checker::history::Outcome;
-use quorate_core::command::{Command, RequestError};
+use quorate_core::command::RequestError;
 use quorate_core::member::{Body, MemberReply};
 use quorate_core::types::{Revision, WallMs};
 use quorate_web::Runtime;
@@ -26,7 +26,6 @@ pub type Hold = oneshot::Sender<()>;
 pub(crate) enum Effect {
     Spawn(LocalBoxFuture<'static, ()>),
     Sleep(Nanos, Hold),
-    Propose(Box<Command>, Context, ReplySender),
     Request(Body, Context, ReplySender),
     AwaitCompaction(Revision, Hold),
     /// A handler has opened a watch stream, with this queue to the hub.

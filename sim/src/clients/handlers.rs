@@ -9,9 +9,7 @@ use crate::engine::checker::Checker;
 use crate::engine::text::about;
 use bytes::Bytes;
 use quorate_checker::history::{OpId, Outcome, Response};
-use quorate_core::command::{Command, RequestError, prepare};
-use quorate_core::kv::auth::Caller;
-use quorate_core::machine::check_and_prepare;
+use quorate_core::command::decode_command;
 use quorate_core::member::{Body, LogInput, Request};
 use quorate_web::backend::Context;
 
@@ -49,7 +47,6 @@ impl Frontend<'_> {
             Effect::Sleep(time, hold) => {
                 self.world.after(time, ClientTimer::Release { member, incarnation, hold })
             }
-            Effect::Propose(command, context, to) => self.propose(member, op, &command, context, to),
             Effect::Request(body, context, to) => self.submit(member, op, body, context, to),
             Effect::AwaitCompaction(revision, hold) => self.worker(member).compacting.push((revision, hold)),
             Effect::OpenStream(requests) => self.connect_to_hub(member, op, requests),
@@ -77,25 +74,14 @@ impl Frontend<'_> {
         }
     }
 
-    fn propose(&mut self, member: usize, op: OpId, command: &Command, context: Context, to: ReplySender) {
-        let (id, process) = (self.world.members[member].id, self.world.members.process(member));
-        let (bytes, bytes_max) =
-            (context.request_bytes, self.workers[&member].server.options().max_request_bytes);
-        let prepared = match check_and_prepare(&process.view, id, context.caller, command, bytes, bytes_max) {
-            Ok(prepared) => prepared,
-            // Half of the permissions are checked only when the command is applied. The log cannot hold a bad token.
-            Err(RequestError::Auth(_))
-                if !op.is_multiple_of(2) && matches!(context.caller, Caller::User(_) | Caller::Anonymous) =>
-            {
-                prepare(context.caller, command)
-            }
-            Err(error) => return drop(to.send(Err(error))),
-        };
-        let op = self.record_lock_write(op, command).unwrap_or(op);
-        self.submit(member, op, Body::Propose(prepared), context, to);
-    }
-
     fn submit(&mut self, member: usize, op: OpId, body: Body, context: Context, to: ReplySender) {
+        let op = match &body {
+            Body::Propose(prepared) if self.sessions.locks.contains_key(&op) => {
+                let command = decode_command(&prepared.command).expect("the backend has encoded it");
+                self.record_lock_write(op, &command).unwrap_or(op)
+            }
+            _ => op,
+        };
         self.events.push_back(ClientEvent::Served { member, op, caller: context.caller });
         let now = self.world.members[member].clock.now(self.world.now).monotonic;
         // A little early, so that the client sees the member's error and not only its own timeout.

@@ -5,15 +5,15 @@ use crate::clients::event::{CallEvent, ClientEvent};
 use crate::clients::frontend::Frontend;
 use crate::clients::locks::Claim;
 use crate::clients::timer::ClientTimer;
-use crate::clients::worker::HubStream;
+use crate::clients::worker::{HubStream, Worker};
 use crate::engine::checker::Checker;
 use crate::engine::clock::{Nanos, SECOND};
 use crate::engine::counters::FaultClass;
 use crate::engine::text::about;
 use crate::setting::phase::Phase;
 use quorate_checker::history::OpId;
-use quorate_core::types::StreamId;
-use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchResponse};
+use quorate_core::types::{Now, StreamId};
+use quorate_core::watch::{Canceled, Hub, HubEffect, HubInput, Parking, WatchResponse};
 use quorate_testkit::MemoryStore;
 use quorate_web::backend::watch_stream::{HubRequest, WatchStreamRequest};
 use std::collections::BTreeMap;
@@ -84,17 +84,17 @@ impl Frontend<'_> {
         let mut out = Vec::new();
         let host = &mut self.world.members[member];
         let now = host.clock.now(self.world.now);
-        let hub = &mut self.workers.get_mut(&member).expect("the member runs").hub;
+        let Worker { hub, parking, .. } = self.workers.get_mut(&member).expect("the member runs");
         let errors = host.faults.hub_read_errors;
         // A slice fails at its first, second or third row.
         let planned = (errors > 0).then(|| host.store.fail_read(1 + errors % 3));
-        hub.step(now, input, &mut out);
-        hub.flush(now, &mut out);
+        turn(hub, parking, now, input, &mut out);
         if planned.is_some_and(|planned| host.store.fail_read(planned) == 0) {
             host.faults.hub_read_errors -= 1;
             self.world.fault_counters.mattered(FaultClass::HubReadError);
         }
-        if hub.deadline() < now.monotonic {
+        // A parked hub gets no flush, so its timer ends an expired deadline.
+        if parking.is_some() && hub.deadline() < now.monotonic {
             let text = about!([member], "the watch hub of {member} keeps an expired deadline");
             self.world.verdict.report(Checker::Effort, text);
         }
@@ -182,6 +182,35 @@ impl Frontend<'_> {
                  {on_stream} and its hub {on_hub}"
             );
             self.world.verdict.blame(Checker::Watch, member, text);
+        }
+    }
+}
+
+/// Passes one input to a hub. `parking` is `None` while the hub is parked.
+fn turn(
+    hub: &mut Hub<MemoryStore>,
+    parking: &mut Option<Parking>,
+    now: Now,
+    input: HubInput<MemoryStore>,
+    out: &mut Vec<HubEffect>,
+) {
+    match (input, parking.as_mut()) {
+        (HubInput::Published(view), None) => {
+            if Parking::step(hub, now, view, out) {
+                *parking = Some(Parking::default());
+                hub.flush(now, out);
+            }
+        }
+        (input @ HubInput::Published(_), Some(idle)) => {
+            hub.step(now, input, out);
+            idle.on_view(out);
+            hub.flush(now, out);
+            parking.take_if(|idle| idle.is_due(hub, now.monotonic));
+        }
+        (input, _) => {
+            parking.get_or_insert_default();
+            hub.step(now, input, out);
+            hub.flush(now, out);
         }
     }
 }

@@ -16,8 +16,9 @@ use futures::future::LocalBoxFuture;
 use quorate_checker::history::OpId;
 use quorate_core::member::LocalRequestId;
 use quorate_core::types::{Revision, StreamId, WatchId};
-use quorate_core::watch::Hub;
+use quorate_core::watch::{Hub, Parking};
 use quorate_testkit::MemoryStore;
+use quorate_web::backend::requests::RequestSettings;
 use quorate_web::backend::watch_stream::ResponseSender;
 use quorate_web::{Options, Origin, Routes, ServerContext, V2Access, grpc_routes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +54,8 @@ pub struct Worker {
     pub hub_streams: BTreeMap<StreamId, HubStream>,
 
     pub hub: Hub<MemoryStore>,
+    /// `None` while the hub is parked.
+    pub parking: Option<Parking>,
     pub hub_wake_planned: Option<Nanos>,
     /// The revision of each applied compaction whose handler waits for its end.
     pub compacting: Vec<(Revision, Hold)>,
@@ -76,7 +79,6 @@ impl Worker {
         let parameters = &world.parameters;
         let seed = world.outline.seed;
         let process = world.members.process(member);
-        let backend = SimBackend::new(Arc::clone(&process.view), process.log.status());
         let tokens = TokenSettings::of(seed);
         let roomy = Options::default();
         let options = Options {
@@ -96,6 +98,13 @@ impl Worker {
             auth_token_ttl: tokens.lifetime,
             ..roomy
         };
+        let settings = RequestSettings {
+            member: world.members[member].id,
+            max_request_bytes: options.max_request_bytes,
+            request_timeout: parameters.member.request_timeout,
+            election_timeout: options.election_timeout,
+        };
+        let backend = SimBackend::new(settings, Arc::clone(&process.view), process.log.status());
         let server = ServerContext::new(options, Default::default());
         tokens.configure(&server);
         Self {
@@ -115,6 +124,7 @@ impl Worker {
                 Arc::clone(&process.view),
                 world.members[member].clock.now(world.now),
             ),
+            parking: Some(Parking::default()),
             hub_wake_planned: None,
             compacting: Vec::new(),
         }

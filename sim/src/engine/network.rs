@@ -5,7 +5,9 @@ use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::counters::FaultClass;
 use crate::engine::randomness::{Purpose, Rng};
 use bytes::Bytes;
+use quorate_core::cluster::admission::Channel;
 use quorate_core::consensus::{Message, RaftMessage};
+use quorate_core::types::MemberId;
 
 /// The maximum number of members in a run, including removed ones. Each directed link is a bit of a `u128`.
 pub const MEMBERS_MAX: usize = 11;
@@ -41,14 +43,15 @@ pub struct Packet {
 pub enum Content {
     /// A step of a handshake between these incarnations of sender and receiver.
     Handshake(Greeting, [u64; 2]),
-    /// This many frames.
-    Messages(usize),
+    /// This many frames between these incarnations.
+    Messages(usize, [u64; 2]),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub enum Greeting {
     Hello,
-    Reply,
+    /// To the hello for this member and channel.
+    Reply(MemberId, Channel),
     Leave,
 }
 

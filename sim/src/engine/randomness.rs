@@ -30,9 +30,8 @@ pub enum Purpose {
     LostQuorum = 16,
     LostStates = 17,
     Scenario = 18,
-    Site = 19,
+    Stories = 19,
     Faults = 20,
-    Capacity = 30,
     Machines = 31,
 }
 

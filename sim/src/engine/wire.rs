@@ -150,7 +150,7 @@ mod tests {
         tasks::block_on(1, async {
             let wire = Wire::new(|_| ARRIVALS.with_borrow_mut(|times| times.push(tasks::now())));
             for (from, to, arrival, cuts) in [(0, 1, 10, link(0, 1)), (1, 0, 30, link(0, 1)), (0, 1, 20, 0)] {
-                let content = Content::Messages(0);
+                let content = Content::Messages(0, [0; 2]);
                 wire.send(Packet { from, to, content, bytes: bytes::Bytes::new() }, arrival, cuts);
             }
             tasks::sleep(40).await;

@@ -15,13 +15,14 @@ use crate::faults::scenarios::Scenario;
 use crate::faults::scene::{Action, Scene};
 use crate::faults::schedule::Schedule;
 use crate::member::event::Event;
+use crate::member::flags::{initial_cluster, name_of};
 use crate::member::handshake::roster;
 use crate::member::members::{index_of, peer_urls};
 use crate::recording::words;
 use crate::setting::outline::Outline;
 use crate::setting::phase::Phase;
 use quorate_core::cluster::auto_join::{
-    Applicant, Application, Decision, JoinReply, Plan, graduation, id_to_keep, sponsor,
+    Applicant, Application, Decision, JoinReply, Plan, id_to_keep, sponsor,
 };
 use quorate_core::member::Body;
 use quorate_core::types::{ClusterId, MemberId, Monotonic};
@@ -177,7 +178,9 @@ impl Arrivals {
             _ => return,
         }
         scene.add_host();
-        scene.change(host, |host| host.applies = true);
+        // Only the length of the list counts, for the graduation.
+        let flags = initial_cluster(listed.iter().map(|seat| (MemberId(*seat as u64), Vec::new())));
+        scene.change(host, |host| (host.flags.auto_join, host.flags.listed) = (true, flags));
         scene.start_after(host, MILLISECOND);
         let replaces = seat < free;
         self.newcomers.insert(
@@ -222,12 +225,7 @@ impl Arrivals {
                 self.newcomers.remove(&member);
             } else if scene.now > own.until {
                 self.newcomers.remove(&member);
-            } else if let Some(process) = &scene.world.members[member].process {
-                let change = graduation(scene.members[member].id, &process.view.members(), own.listed.len());
-                if let Some(change) = change {
-                    scene.submit(member, Body::Reconfigure(change));
-                }
-            } else {
+            } else if scene.members[member].starting.is_some() {
                 self.apply(scene, member);
             }
         }
@@ -267,7 +265,7 @@ impl Arrivals {
                 }
             }
             // Other processes must live long enough to agree to a new cluster.
-            Decision::Wait(_) if crashes && own.damaged.is_some() => scene.start_after(member, delay),
+            Decision::Wait(_) if crashes && own.damaged.is_some() => scene.kill(member, delay),
             Decision::Wait(_) => {}
             Decision::Found | Decision::ChangeId => {
                 let verb =
@@ -298,7 +296,7 @@ impl Arrivals {
         let id = scene.members[member].id;
         let application = Application {
             member: id,
-            name: format!("m{id}"),
+            name: name_of(id),
             peer_urls: peer_urls(id, 0),
             ..Application::default()
         };

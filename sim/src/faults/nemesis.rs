@@ -12,6 +12,7 @@ use crate::faults::{
     LogRot, LoseSync, Loss, MemoryRot, Mislay, OneWay, Pause, ReadError, ReceiverKill, Reconfigure, Reorder,
     RowRot, SenderKill, SlowCpu, SlowDisk, SnapshotCut, SnapshotFlip, Star, Storm, Stutter, Symmetric, Tiny,
     Transfer, Wipe, auto_join, illness, lost_quorum, lost_states, old_copy, operator, scenarios, stall,
+    stories,
 };
 use crate::setting::machines::Machines;
 use crate::setting::mix::Mix;
@@ -143,6 +144,7 @@ pub fn schedule(seed: u64) -> Schedule {
     schedule.faults.sort_by_key(|item| item.at_ms);
     slow_down(&mut schedule);
     schedule.mix.quotas = has_quotas(&schedule);
+    stories::draw(&mut schedule);
     schedule
 }
 

@@ -1,6 +1,6 @@
 //! An operator starts a stopped member several times on an old copy of its log, made before the member's last
 //! start. The receipt of every member that has seen it acknowledge later entries must stop this process. Then the member
-//! starts again with its right data. The stories of the site let such copies take part in the cluster.
+//! starts again with its right data. The [stories](crate::faults::stories) let such copies take part in the cluster.
 
 use crate::engine::checker::Checker;
 use crate::engine::clock::MILLISECOND;

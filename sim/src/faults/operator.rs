@@ -17,8 +17,9 @@ use crate::faults::Fault;
 use crate::faults::inject::{Inject, Script};
 use crate::faults::scene::{Action, Scene};
 use crate::member::event::Event;
+use crate::member::flags::initial_cluster;
 use crate::member::host::Member;
-use crate::member::members::{index_of, initial_cluster, peer_urls};
+use crate::member::members::{index_of, peer_urls};
 use crate::member::timer::Job;
 use crate::setting::outline::Outline;
 use crate::setting::phase::Phase;
@@ -250,7 +251,7 @@ impl Operator {
                 for member in added.keys() {
                     let member = index_of(*member);
                     let flags = flags.clone();
-                    scene.change(member, |host| host.initial_cluster = Some(flags));
+                    scene.change(member, |host| host.flags.listed = flags);
                     Self::start_soon(scene, member);
                 }
                 vec![MembershipChange::Replace { removed, added }]

@@ -8,6 +8,7 @@ use crate::engine::nodes::Timed;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::text::Text;
 use crate::faults::inject::Script;
+use crate::member::bucket::Buckets;
 use crate::member::event::Event;
 use crate::member::host::Member;
 use crate::member::members::peer_urls;
@@ -36,6 +37,11 @@ pub(crate) enum Action {
         delay: Option<Nanos>,
         down: Nanos,
     },
+    /// The power fails at once. The next process starts `down` later.
+    CutPower {
+        member: usize,
+        down: Nanos,
+    },
     /// Kills the process for good.
     Lose {
         member: usize,
@@ -45,7 +51,7 @@ pub(crate) enum Action {
         member: usize,
         delay: Nanos,
     },
-    /// Starts a process that has found its place by itself.
+    /// A cluster has accepted the application of this process.
     Join(usize, Box<Place>),
     AddHost,
     /// Changes a disk, a clock or a setting of a host. The class has mattered if the change returns true.
@@ -81,6 +87,19 @@ pub(crate) enum Action {
     Deliver(Envelope),
     /// Sends a request directly to a log half, and ignores the response.
     Submit(usize, Body),
+    /// As `Submit`. The fault reads the response in [`Event::Answered`].
+    Request {
+        member: usize,
+        op: OpId,
+        body: Body,
+    },
+    /// `quorate recover --yes` on the data of a stopped member.
+    Recover(usize),
+    /// See [`crate::member::memory`].
+    Resume(usize),
+    ChangeBuckets(Box<dyn FnOnce(&mut Buckets)>),
+    /// The world has no further purpose.
+    End,
     /// Sends the request of an operator.
     Order {
         member: usize,

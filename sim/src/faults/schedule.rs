@@ -19,7 +19,7 @@ use crate::faults::Fault;
 use crate::faults::inject::Inject;
 use crate::setting::machines::Machines;
 use crate::setting::mix::Mix;
-use crate::setting::outline::Outline;
+use crate::setting::outline::{Outline, Stories};
 use crate::setting::parameters::Parameters;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -118,6 +118,9 @@ pub struct Schedule {
     /// The run ends at this time. Set only while a failing run is repeated many times.
     #[serde(skip)]
     pub horizon: Option<Nanos>,
+    /// Set in the schedule of a world for stories, see [`Self::story_worlds`].
+    #[serde(skip)]
+    pub stories: Option<Stories>,
     /// Clients execute `steps` and nothing else.
     #[serde(default, skip_serializing_if = "is_default")]
     pub scripted: bool,
@@ -154,7 +157,8 @@ impl Schedule {
             mix: self.mix,
             machines: self.machines,
             authenticates: self.authenticates,
-            reconfigures: false,
+            reconfigures: self.stories.is_some(),
+            stories: self.stories,
             tiny: false,
             short_log: self.short_log,
             has_standing_cut: self.standing_cut.is_some(),

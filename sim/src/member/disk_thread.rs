@@ -1,18 +1,20 @@
-//! A member's WAL thread: executes the disk operations of the log half, and reports failures to it.
+//! A member's WAL thread: executes the writes of the log half in batches, and reports failures to it.
 
 use crate::engine::checker::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::counters::FaultClass;
 use crate::engine::text::about;
-use crate::member::event::Event;
+use crate::member::event::{Event, StartStep};
 use crate::member::host::{Carries, DiskWrite, Illness};
 use crate::member::hosts::Hosts;
 use crate::member::timer::Job;
 use crate::setting::phase::Phase;
-use quorate_core::member::{DiskSpace, FileSystem, LogInput, WalDone, WalWork};
+use quorate_core::member::{DISK_INTERVAL, DiskSpace, FileSystem, LogInput, WalDone, WalWork};
 use quorate_core::storage::WalOp;
 use quorate_core::types::{SegmentId, WriteNumber};
+use quorate_core::wal::Batch;
 use quorate_testkit::disk::DiskError;
+use std::collections::VecDeque;
 
 /// Reads in a thousand that fail, see [`crate::setting::parameters::Parameters::fails_log_reads`].
 const FAILED_READS: u64 = 100;
@@ -43,16 +45,17 @@ impl Hosts<'_> {
         let release = ops.iter().any(|op| matches!(op, WalOp::Remove { .. } | WalOp::Recycle { .. }));
         let carries = Carries { hard_state: holds.0 != written.0, entries: holds.1 != written.1, release };
         let (ops, begun) = (ops.into(), self.world.now);
-        process.writes.push_back(DiskWrite { number, carries, ops, begun, slowed: false, end, proves });
+        let write = DiskWrite { number, carries, ops, begun, is_batch: false, slowed: false, end, proves };
+        process.writes.push_back(write);
         self.pump_disk(member);
     }
 
-    /// Executes one write after another. Each sync takes a random time.
+    /// Executes one batch after another. Each sync takes a random time.
     fn pump_disk(&mut self, member: usize) {
         let tiny = self.world.parameters.tiny;
         let host = &mut self.world.members[member];
         let Some(process) = host.process.as_mut().filter(|process| !process.disk_busy) else { return };
-        let Some(write) = process.writes.front_mut() else { return };
+        let Some(write) = front_batch(&mut process.writes) else { return };
         let is_sync = |op: &WalOp| matches!(op, WalOp::Sync { .. } | WalOp::SyncDirectory);
         while let Some(op) = write.ops.front().filter(|op| !is_sync(op)) {
             let rolls_over = tiny && matches!(op, WalOp::Create { .. } | WalOp::Recycle { .. });
@@ -77,27 +80,18 @@ impl Hosts<'_> {
         }
 
         process.disk_busy = true;
+        let is_first = !process.log.is_open();
         let death = host.faults.kill_at_write.take().map(|down| (host.disk_rng.below(time), down));
         if let Some((at, down)) = death {
             self.world.fault_counters.mattered(FaultClass::Kill);
             self.world.kill_after(member, at, down);
         }
-        self.emit(member, &Event::Syncing);
-        time += std::mem::take(&mut self.world.members[member].stall) + self.machine_delay(member);
-        self.world.plan(member, time, Job::DiskDone);
-    }
-
-    /// The real WAL thread ends all queued writes with one sync, so only the first of them waits for a slow
-    /// machine. The further syncs of a write, as for a new segment, each take their time.
-    fn machine_delay(&mut self, member: usize) -> Nanos {
-        let Some(process) = self.world.members[member].process.as_mut() else { return 0 };
-        let (Some(first), Some(last)) = (process.writes.front(), process.writes.back()) else { return 0 };
-        if first.number > process.grouped {
-            process.grouped = last.number;
-        } else if first.ops.len() == 1 {
-            return 0;
+        if is_first && !self.survives(member, StartStep::Files("syncs the first write of its start")) {
+            return;
         }
-        self.world.sync_delay(member)
+        self.emit(member, &Event::Syncing);
+        time += std::mem::take(&mut self.world.members[member].stall) + self.world.sync_delay(member);
+        self.world.plan(member, time, Job::DiskDone);
     }
 
     pub fn on_disk_done(&mut self, member: usize) {
@@ -160,6 +154,13 @@ impl Hosts<'_> {
         }
     }
 
+    /// A member on a small machine measures its disk before it opens its log, and then as often as a real one.
+    pub fn measure_small_disk(&mut self, member: usize) {
+        let disk = self.world.members[member].space().expect("the machine is small");
+        self.world.send_to_log_half(member, LogInput::Disk(DiskSpace { state: disk, wal: disk }));
+        self.world.plan(member, DISK_INTERVAL.as_nanos() as Nanos, Job::MeasureDisk);
+    }
+
     pub fn on_log_read(&mut self, member: usize, segment: SegmentId, offset: u64, length: u32) {
         let host = &mut self.world.members[member];
         let mut bytes = host.disk.read(segment, offset, length);
@@ -173,4 +174,23 @@ impl Hosts<'_> {
         }
         self.world.send_to_log_half(member, LogInput::Wal(WalDone::Read { segment, offset, bytes }));
     }
+}
+
+/// The batch in progress. Without one, the waiting writes become the next.
+fn front_batch(writes: &mut VecDeque<DiskWrite>) -> Option<&mut DiskWrite> {
+    if !writes.front()?.is_batch {
+        let queue = writes.iter_mut().map(|write| (write.number, std::mem::take(&mut write.ops).into()));
+        let Batch { newest, ops } = Batch::take(queue)?;
+        let mut batch = DiskWrite { number: newest, ops: ops.into(), is_batch: true, ..writes.pop_front()? };
+        while let Some(DiskWrite { carries, end, proves, .. }) =
+            writes.pop_front_if(|next| next.number <= newest)
+        {
+            batch.carries.hard_state |= carries.hard_state;
+            batch.carries.entries |= carries.entries;
+            batch.carries.release |= carries.release;
+            (batch.end, batch.proves) = (end.or(batch.end), proves);
+        }
+        writes.push_front(batch);
+    }
+    writes.front_mut()
 }

@@ -3,7 +3,8 @@
 use crate::member::host::{DiskWrite, Half};
 use crate::member::world::World;
 use quorate_checker::history::OpId;
-use quorate_core::command::ApplyError;
+use quorate_core::cluster::start::{Step, Task};
+use quorate_core::command::{ApplyError, Reply};
 use quorate_core::consensus::{Configuration, Envelope, Role, Settings};
 use quorate_core::machine::View;
 use quorate_core::member::{
@@ -23,6 +24,8 @@ pub(crate) trait Listener {
 pub(crate) type Answer = Result<MemberReply, quorate_core::command::RequestError>;
 
 pub(crate) enum Event<'a> {
+    /// A process is about to take a step of its start.
+    Starting(StartStep<'a>),
     /// A process has started, with this term from its log.
     Started {
         settings: &'a Settings,
@@ -75,9 +78,13 @@ pub(crate) enum Event<'a> {
         op: Option<OpId>,
         answer: &'a Answer,
     },
-    /// The disk begins a sync for the first write in the queue of the process.
+    /// The disk begins a sync for the batch at the front of the queue of the process.
     Syncing,
     Durable(&'a DiskWrite),
+    /// The state store has written rows, and this many bytes of them also to its journal.
+    Stored {
+        bytes: u64,
+    },
     /// The state store has deleted rows, or a whole state.
     StateDeleted,
     /// The member is the first to commit a configuration. The hosts list it now, instead of `before`.
@@ -90,6 +97,15 @@ pub(crate) enum Event<'a> {
         to: usize,
         envelope: &'a Envelope,
     },
+}
+
+/// A step between the beginning of a process and its first client.
+#[derive(Clone, Copy)]
+pub(crate) enum StartStep<'a> {
+    Decision(&'a Step),
+    /// The process has changed a file, and continues as the text says.
+    Files(&'static str),
+    Readiness(&'a Task),
 }
 
 /// The Raft state of a member between two steps.
@@ -130,6 +146,10 @@ impl Position {
 }
 
 impl Event<'_> {
+    pub const fn acknowledges_put(&self) -> bool {
+        matches!(self, Self::Answered { answer: Ok(MemberReply::Applied(Reply::Put(_))), .. })
+    }
+
     /// Whether the member becomes the leader.
     pub const fn is_election(&self) -> bool {
         matches!(self, Self::LogEffect(LogEffect::Event(MemberEvent::RoleChanged { role: Role::Leader, .. })))

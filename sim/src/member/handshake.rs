@@ -1,12 +1,11 @@
-//! Connections between members. A process dials every known peer. Both sides check each other with the
-//! hello and the admission of production.
+//! Connections between members. A process opens a control and a bulk connection to the address of every known peer.
+//! Both sides check each other with the hello and the admission of production.
 
 use crate::engine::checker::Checker;
-use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::network::{Content, Greeting, Packet};
 use crate::engine::situations::Situation;
 use crate::engine::text::about;
-use crate::member::connections::Connections;
+use crate::member::connections::{CHANNELS, Connections};
 use crate::member::hosts::Hosts;
 use crate::member::timer::Job;
 use crate::member::world::World;
@@ -14,42 +13,61 @@ use crate::recording::words;
 use crate::setting::phase::Phase;
 use bytes::Bytes;
 use quorate_core::cluster::admission::{AdmissionError, Channel, PeerIdentity, Roster};
-use quorate_core::cluster::start::announcements;
-use quorate_core::command::{MemberAttributes, prepare};
-use quorate_core::kv::auth::Caller;
-use quorate_core::member::{Body, LogInput};
+use quorate_core::history::Holder;
+use quorate_core::member::LogInput;
 use quorate_core::storage::codec::encoded;
+use quorate_core::types::MemberId;
 use quorate_wire::frame::Frame;
 use quorate_wire::hello::{Hello, HelloReply, MAGIC, PROTOCOL, PeerRejection, check_answerer};
 
-/// How often a removed member tries to reach others that know of its removal.
-pub(crate) const REMOVAL_CHECK_PAUSE: Nanos = 200 * MILLISECOND;
-/// Pause before a member publishes its name again.
-const NAME_PAUSE: Nanos = SECOND;
-/// How often per election timeout a process dials the peers to which it has no connection.
+/// How often per election timeout a process pings its peers, and dials those to which it has no connection.
 const DIALS_PER_TIMEOUT: u64 = 5;
 
 impl Hosts<'_> {
     pub fn on_dial(&mut self, member: usize) {
-        for to in 0..self.world.members.len() {
-            self.check_again(member, to);
-            if !self.world.members.is_connected(member, to) {
-                let peer = self.world.members[to].id;
-                self.world.members.process_mut(member).connections.take_queued(peer, usize::MAX);
-                self.dial(member, to);
+        for from in 0..self.world.members.len() {
+            let pings = self.world.members.is_connected(from, member, Channel::Control)
+                && self.world.members[from].paused == 0
+                && self.world.network.cut(from, member).is_none();
+            if !self.check_again(member, from) && pings {
+                self.on_ping(member, from);
+            }
+        }
+        for peer in self.known_peers(member) {
+            for channel in CHANNELS {
+                if self.world.members.connected_to(member, peer, channel).is_none() {
+                    self.world.members.process_mut(member).connections.clear_queue(peer, channel);
+                    self.dial(member, peer, channel);
+                }
             }
         }
         self.world.plan(member, self.world.parameters.election / DIALS_PER_TIMEOUT, Job::Dial);
     }
 
-    /// Sends a hello if the receiver listens at an address that the sender knows.
-    pub fn dial(&mut self, from: usize, to: usize) {
-        let is_open =
-            |member: usize| self.world.members[member].process.as_ref().is_some_and(|run| run.log.is_open());
-        if from != to && is_open(from) && is_open(to) && self.world.members.knows_address(from, to) {
-            let own = &self.world.members.process(from).connections;
-            let (id, peer_urls) = (self.world.members[to].id, own.addresses.own_urls());
-            let hello = Hello { from: own.identity.clone(), to: id, channel: Channel::Control, peer_urls };
+    /// Only stories end the connections of an excluded peer. In other worlds, a removed member stays connected until
+    /// its next hello, so more of its messages arrive.
+    fn on_ping(&mut self, member: usize, from: usize) {
+        let own = self.world.members.process(member);
+        if self.world.has_stories()
+            && own.roster().excludes(&own.connections.accepted[&(from, Channel::Control)])
+        {
+            self.disconnect(member, from);
+        } else {
+            self.on_message_from(member, from);
+        }
+    }
+
+    pub fn known_peers(&self, member: usize) -> Vec<MemberId> {
+        self.world.members.process(member).connections.addresses.members().into_keys().collect()
+    }
+
+    /// Sends a hello to any process that listens at an address of the peer.
+    pub fn dial(&mut self, from: usize, peer: MemberId, channel: Channel) {
+        let own = self.world.members.process(from);
+        let addresses = &own.connections.addresses;
+        let to = self.world.members.listening_at(addresses.of(peer));
+        if let Some(to) = to.filter(|to| *to != from && own.log.is_open()) {
+            let hello = Hello { from: own.identity(), to: peer, channel, peer_urls: addresses.own_urls() };
             self.greet(from, to, Greeting::Hello, &Bytes::from(hello.opening()));
         }
     }
@@ -69,36 +87,66 @@ impl Hosts<'_> {
 
     pub fn on_hello(&mut self, member: usize, from: usize, bytes: &[u8]) {
         let hello: Hello = self.world.wire.read(MAGIC, bytes, 1, &mut self.world.rng).remove(0);
-        let own = self.world.members.process(member).connections.identity.clone();
-        let admitted = hello.check(
-            own.cluster,
-            own.member,
-            check_peer(self.world, member, &hello.from, &hello.peer_urls),
-        );
-        if let Err(rejection) = admitted {
-            return self.greet(member, from, Greeting::Reply, &encoded(PROTOCOL, &rejection.into_reply()));
+        let host = &mut self.world.members[member];
+        if let Some((_, question)) = host.starting.as_deref_mut() {
+            return question.on_hello(hello.peer_urls);
+        }
+        if !host.is_open() {
+            return;
+        }
+        let (peer, channel) = (hello.from.member, hello.channel);
+        let reply = Greeting::Reply(hello.to, channel);
+        if let Err(rejection) = self.admit(member, &hello) {
+            return self.greet(member, from, reply, &encoded(PROTOCOL, &rejection.into_reply()));
         }
         let now = self.world.members[member].clock.now(self.world.now).monotonic;
-        let connections = &mut self.world.members.process_mut(member).connections;
+        let process = self.world.members.process_mut(member);
+        let (own, connections) = (process.identity(), &mut process.connections);
         // A repeated hello replaces the earlier connection.
-        if let Some(earlier) = connections.accepted.insert(hello.from.member, hello.from.clone()) {
-            connections.admission.closed(&earlier, hello.channel);
+        if let Some(earlier) = connections.accepted.insert((from, channel), hello.from.clone()) {
+            connections.admission.closed(&earlier, channel);
         }
-        connections.admission.opened(&hello.from, hello.channel, now);
-        connections.doubted.remove(&hello.from.member);
-        connections.addresses.connected(hello.from.member, &hello.peer_urls);
-        self.greet(member, from, Greeting::Reply, &encoded(PROTOCOL, &HelloReply::Accepted(own)));
+        connections.admission.opened(&hello.from, channel, now);
+        connections.doubted.remove(&from);
+        if channel == Channel::Control {
+            connections.addresses.connected(peer, &hello.peer_urls);
+        }
+        self.greet(member, from, reply, &encoded(PROTOCOL, &HelloReply::Accepted(own)));
         self.check_again(member, from);
-        if !self.world.members.is_connected(member, from) {
-            self.dial(member, from);
+        for back in CHANNELS.into_iter().filter(|_| channel == Channel::Control) {
+            if self.world.members.connected_to(member, peer, back).is_none() {
+                self.dial(member, peer, back);
+            }
         }
     }
 
-    pub fn on_hello_reply(&mut self, member: usize, from: usize, reply: HelloReply) {
+    /// A rejected caller may prove that the cluster of this member is the wrong one.
+    fn admit(&mut self, member: usize, hello: &Hello) -> Result<(), PeerRejection> {
+        let PeerIdentity { cluster, member: own, .. } =
+            self.world.members.process(member).connections.identity;
+        let admitted = check_peer(self.world, member, &hello.from, &hello.peer_urls);
+        if let Err(error) = &admitted {
+            let roster = roster(self.world, member);
+            if let Some(dismissal) = roster.dismissal_by(own, &hello.from, &hello.peer_urls) {
+                self.world.send_to_log_half(member, LogInput::Dismissed(dismissal));
+            } else if hello.supersedes(own, &roster, error) {
+                self.world.send_to_log_half(member, LogInput::Superseded(Holder::Member(hello.from.member)));
+            }
+        }
+        hello.check(cluster, own, admitted)
+    }
+
+    /// The reply to the hello for this peer and channel.
+    pub fn on_hello_reply(
+        &mut self,
+        member: usize,
+        from: usize,
+        dialled: (MemberId, Channel),
+        reply: HelloReply,
+    ) {
         let HelloReply::Accepted(peer) = reply else { return self.on_rejected(member, reply) };
         let admit = |()| check_peer(self.world, member, &peer, &[]).map_err(PeerRejection::from);
-        let admitted = check_answerer(&peer, self.world.members[from].id).and_then(admit);
-        if let Err(rejection) = admitted {
+        if let Err(rejection) = check_answerer(&peer, dialled.0).and_then(admit) {
             let leave = encoded(PROTOCOL, &Frame::Leave(rejection.into_reply()));
             return self.greet(member, from, Greeting::Leave, &leave);
         }
@@ -109,7 +157,8 @@ impl Hosts<'_> {
             );
             self.world.verdict.report(Checker::Membership, text);
         }
-        self.world.members.process_mut(member).connections.open.insert(peer.member, peer);
+        self.world.members.process_mut(member).connections.open.insert(dialled, (from, peer.process));
+        self.flush_queue(member, dialled.0, dialled.1);
     }
 
     pub fn on_rejected(&mut self, member: usize, reply: HelloReply) {
@@ -131,7 +180,9 @@ impl Hosts<'_> {
             }
             // A late hello can get a ban for a process that is no longer fresh, and must ignore it.
             HelloReply::Banned(reason)
-                if host.wiped || !self.world.members.process(member).connections.identity.fresh =>
+                if self.world.has_stories()
+                    || host.wiped
+                    || !self.world.members.process(member).connections.identity.fresh =>
             {
                 self.world.send_to_log_half(member, LogInput::Banned(reason))
             }
@@ -146,27 +197,31 @@ impl Hosts<'_> {
     /// Ends the connections with a doubted peer, and returns whether they have ended for this reason. A real member asks
     /// at each frame until it has an answer, and pings are frames, too.
     pub fn check_again(&mut self, member: usize, from: usize) -> bool {
-        let [own, peer] = [member, from].map(|member| self.world.members[member].id);
         let connections = &self.world.members.process(member).connections;
-        if let Some(is_doubted) = connections.doubted.get(&peer) {
+        if let Some(is_doubted) = connections.doubted.get(&from) {
             return *is_doubted;
         }
-        let hello = connections.accepted.get(&peer);
+        let own = connections.identity.member;
+        let hello = CHANNELS.into_iter().find_map(|channel| connections.accepted.get(&(from, channel)));
         let Some(is_doubted) = hello.and_then(|hello| roster(self.world, member).doubts(own, hello)) else {
             return false;
         };
-        self.world.members.process_mut(member).connections.doubted.insert(peer, is_doubted);
+        self.world.members.process_mut(member).connections.doubted.insert(from, is_doubted);
         if is_doubted {
             self.world.log(|| {
                 about!([member, from], "{member} ends its connections with {from}, to check it again")
             });
-            for (end, other) in [(member, peer), (from, own)] {
-                if let Some(process) = self.world.members[end].process.as_mut() {
-                    process.connections.closed(other);
-                }
-            }
+            self.disconnect(member, from);
         }
         is_doubted
+    }
+
+    fn disconnect(&mut self, one: usize, other: usize) {
+        for (end, host) in [(one, other), (other, one)] {
+            if let Some(process) = self.world.members[end].process.as_mut() {
+                process.connections.closed(host);
+            }
+        }
     }
 
     /// Records that a message from another member has arrived.
@@ -178,25 +233,6 @@ impl Hosts<'_> {
             self.world.members.process_mut(member).connections.admission.heard(&peer, now);
         }
     }
-
-    /// A running member publishes its name until the cluster knows it.
-    pub fn on_publish_name(&mut self, member: usize) {
-        let id = self.world.members[member].id;
-        let process = self.world.members.process(member);
-        if process.view.members().iter().any(|listed| listed.id == id && !listed.name.is_empty()) {
-            return;
-        }
-        if process.connections.identity.fresh {
-            // Others reject a member that has a name but starts without data.
-            return self.world.plan(member, REMOVAL_CHECK_PAUSE, Job::Publish);
-        }
-        let attributes = MemberAttributes { member: id, name: format!("m{id}"), client_urls: Vec::new() };
-        let view = process.view.clone();
-        for command in announcements(&view, &attributes, self.world.members[member].rng.lineage()) {
-            self.world.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
-        }
-        self.world.plan(member, NAME_PAUSE, Job::Publish);
-    }
 }
 
 /// The members according to one member's state and log.
@@ -204,7 +240,7 @@ pub fn roster(world: &World, member: usize) -> Roster {
     let process = world.members.process(member);
     // In some runs, removed members must not learn of their removal before all faults are healed.
     let knows_removals = !world.parameters.hides_removals || world.phase != Phase::Chaos;
-    let mut roster = Roster::new(&process.view, &process.connections.announced);
+    let mut roster = process.roster();
     if !knows_removals {
         roster.removed.clear();
     }

@@ -4,10 +4,16 @@
 use crate::engine::clock::{MemberClock, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::member::connections::Connections;
+use crate::member::flags::Flags;
+use crate::member::hardware::Hardware;
+use crate::member::members::peer_urls;
 use crate::member::process::Applied;
+use crate::member::start::{Question, Start};
 use crate::member::store::SimStore;
+use crate::member::volume::{Keys, Marks, Volume};
 use quorate_checker::history::OpId;
-use quorate_core::cluster::joining::Joining;
+use quorate_core::cluster::admission::{PeerIdentity, Roster};
+use quorate_core::cluster::start::Readiness;
 use quorate_core::command::{Range, RangeReply};
 use quorate_core::consensus::Role;
 use quorate_core::kv::mvcc::Cleaning;
@@ -27,7 +33,10 @@ use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub struct Member {
+    /// Follows from the place of the host in the list. Only in stories, it is that of the newest process.
     pub id: MemberId,
+    /// The member after which the peer URLs are named. Only a story gives a host the address of another.
+    pub address: MemberId,
     pub disk: SimDisk,
     pub store: SimStore,
     /// The number of the state in `store`, and a newer state that is being received.
@@ -68,12 +77,21 @@ pub struct Member {
     pub wiped: bool,
     /// Another member has continued the cluster alone, and this one has data of the lost cluster.
     pub left_behind: bool,
-    /// The process is asking the other members for its id and the list of members.
-    pub joining: Option<Joining>,
-    /// Without data, the process joins by itself instead of asking for its id.
-    pub applies: bool,
-    /// The members in the flags of a joining member. They stay the same until the operator changes them.
-    pub initial_cluster: Option<InitialCluster>,
+    pub marks: Marks,
+    /// In stories, every key that a process on this disk has applied. No client deletes one.
+    pub keys: Keys,
+    /// In stories, the owner of the clients. No member knows it. A tenant may read the keys of each prefix of its name.
+    pub tenant: &'static str,
+    /// `None`: memory and disk are unlimited.
+    pub hardware: Option<Hardware>,
+    /// The last process has replaced itself by a new one, because it was removed. The log may lack the removal.
+    pub has_left: bool,
+    pub flags: Flags,
+    /// A process that waits for answers before it runs as a member.
+    pub starting: Option<Box<(Start, Question)>>,
+    /// Each new process gets a twin, and one such twin is kept as a snapshot. See [`crate::member::memory`].
+    pub starts_twins: bool,
+    pub memory: Option<Box<Process>>,
     pub rng: Rng,
     pub disk_rng: Rng,
     pub store_rng: Rng,
@@ -112,12 +130,24 @@ impl Member {
         disk.garbage = index.is_multiple_of(2);
         Self {
             id: MemberId(part + 1),
+            address: MemberId(part + 1),
+            flags: Flags::new(MemberId(part + 1)),
             disk,
             rng: Rng::new(seed, Purpose::Host, part),
             disk_rng: Rng::new(seed, Purpose::Disk, part),
             store_rng: Rng::new(seed, Purpose::Store, part),
             ..Self::default()
         }
+    }
+
+    /// The peer URLs at which its processes listen.
+    pub fn urls(&self) -> Vec<String> {
+        peer_urls(self.address, self.moves)
+    }
+
+    /// Whether a member runs, and has made its start durable. Only then does it talk to others.
+    pub fn is_open(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.log.is_open())
     }
 
     /// See [`Rng::seek`].
@@ -134,11 +164,17 @@ impl Member {
 
     /// Replaces the disk by an empty one.
     pub fn wipe(&mut self) {
-        let garbage = std::mem::take(&mut self.disk).garbage;
-        self.disk.garbage = garbage;
-        (self.store, self.state, self.receiving) = (SimStore::default(), StateNumber::default(), None);
-        self.proven = (SegmentId(0), 0);
+        self.mount(Volume { state_lost: self.state_lost, ..Volume::default() });
         self.wiped = true;
+    }
+
+    pub fn put_back(&mut self, mislaid: Mislaid) {
+        if let Some(log) = mislaid.log {
+            self.disk = log;
+        }
+        if let Some(state) = mislaid.state {
+            self.store = state;
+        }
     }
 
     /// Whether the member has run, and its data is as it left it.
@@ -168,6 +204,7 @@ impl Member {
             receiving: self.receiving.clone(),
             has_run: true,
             moves: self.moves,
+            flags: self.flags.clone(),
             state_lost: self.state_lost,
             names_members: self.names_members,
             proven: self.proven,
@@ -207,13 +244,14 @@ pub enum Half {
     State,
 }
 
-/// A write in progress.
+/// A write that waits or, at the front of the queue, a batch of writes in progress.
 #[derive(Debug)]
 pub struct DiskWrite {
     pub number: WriteNumber,
     pub carries: Carries,
     pub ops: VecDeque<WalOp>,
     pub begun: Nanos,
+    pub is_batch: bool,
     pub slowed: bool,
     /// Where the write ends, and which write was known to be durable when it was planned.
     pub end: Option<(SegmentId, u64)>,
@@ -242,6 +280,14 @@ pub struct Process {
     /// The commands of the current turn, if the run needs them.
     pub applied: Applied,
     pub connections: Connections,
+    pub readiness: Readiness,
+    /// The request for which a task of `readiness` waits.
+    pub task_request: Option<LocalRequestId>,
+    /// It has taken all steps to readiness. Only the clients of stories wait for that.
+    pub is_ready: bool,
+    pub twin: Option<Box<Self>>,
+    /// The read before the next write of the backup.
+    pub backup_request: Option<LocalRequestId>,
     /// The disk has failed: the process will stop and be down for this long.
     pub down: Option<Nanos>,
     pub inbox: VecDeque<LogInput>,
@@ -264,8 +310,6 @@ pub struct Process {
     /// The changes in the newest durable write.
     pub durable: Carries,
     pub disk_busy: bool,
-    /// The last of the writes that share the running sync of a slow machine.
-    pub grouped: WriteNumber,
     /// Segments in which a read of this process has failed.
     pub failed_reads: BTreeSet<SegmentId>,
     /// The newest write that was reported to the log half as durable, now and at its last flush.
@@ -280,7 +324,7 @@ pub struct Process {
     pub sync_begun_at: LogIndex,
     /// The size of the state store, as far as the log half knows it.
     pub stored_bytes: u64,
-    next_ticket: u64,
+    pub(super) next_ticket: u64,
     /// The newest request for which the operation is recorded.
     pub proposed: u64,
     pub pending: BTreeMap<LocalRequestId, PendingRequest>,
@@ -297,6 +341,7 @@ impl Process {
 
         stored_bytes: u64,
         connections: Connections,
+        readiness: Readiness,
         turned_at: Nanos,
     ) -> Self {
         let view = state.view();
@@ -310,6 +355,11 @@ impl Process {
             view,
             role: Role::Follower,
             connections,
+            readiness,
+            task_request: None,
+            is_ready: false,
+            twin: None,
+            backup_request: None,
             down: None,
             inbox: VecDeque::new(),
             state_inbox: VecDeque::new(),
@@ -325,7 +375,6 @@ impl Process {
             written,
             durable: Carries::default(),
             disk_busy: false,
-            grouped: WriteNumber::default(),
             failed_reads: BTreeSet::new(),
             reported: WriteNumber::default(),
             reported_at_flush: WriteNumber::default(),
@@ -339,6 +388,21 @@ impl Process {
             pending: BTreeMap::new(),
 
             cleaning: None,
+        }
+    }
+
+    /// The members according to its state, and to the announcements in its log.
+    pub fn roster(&self) -> Roster {
+        Roster::new(&self.view, &self.connections.announced)
+    }
+
+    /// The claims in its hellos.
+    pub fn identity(&self) -> PeerIdentity {
+        PeerIdentity {
+            restored: self.view.lineage().restore(),
+            is_imported: self.roster().is_imported,
+            has_leader: self.log.status().leader.is_some(),
+            ..self.connections.identity.clone()
         }
     }
 
@@ -371,9 +435,6 @@ impl Mislaid {
         self.log.is_some() || self.state.is_some()
     }
 }
-
-/// The value of `--initial-cluster`: the name and the peer URLs of each member.
-pub(crate) type InitialCluster = BTreeMap<String, Vec<String>>;
 
 /// The lasting trouble of one member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]

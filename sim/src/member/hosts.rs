@@ -1,6 +1,7 @@
 //! Runs the hosts of a world. Each thread and duty of a host has a file of its own in this folder.
 
 use crate::member::event::{Event, Listener};
+use crate::member::members::index_of;
 use crate::member::timer::{HostTimer, Job};
 use crate::member::world::World;
 use quorate_core::member::StateInput;
@@ -21,13 +22,13 @@ impl<'a> Hosts<'a> {
 
     pub fn on_timer(&mut self, timer: HostTimer) {
         match timer {
-            HostTimer::Arrive { to, envelope } => self.on_arrive(to, envelope),
+            HostTimer::Arrive { to, envelope } => self.on_arrive(to, index_of(envelope.from), envelope),
             HostTimer::Packet(packet) => self.on_packet(&packet),
             HostTimer::Job { member, job, .. } => self.on_job(member, job),
             HostTimer::Die { member, incarnation, .. } | HostTimer::Restart { member, incarnation }
                 if self.world.members[member].incarnation != incarnation => {}
             HostTimer::Die { member, down, .. } => self.kill(member, Some(down)),
-            HostTimer::Restart { member, .. } => self.start(member, None),
+            HostTimer::Restart { member, .. } => self.start(member),
         }
     }
 
@@ -37,7 +38,8 @@ impl<'a> Hosts<'a> {
                 self.measure_disk(member);
                 self.on_dial(member);
             }
-            Job::PeerClosed { peer } => self.on_peer_closed(member, peer),
+            Job::PeerClosed { host, peer } => self.on_peer_closed(member, host, peer),
+            Job::EndInquiry => self.end_inquiry(member),
             Job::RequestPlace { of } => self.on_place_request(member, of),
             Job::GiveUpJoining => self.on_give_up_joining(member),
             Job::RunLog => self.take_log_turn(member),
@@ -52,7 +54,10 @@ impl<'a> Hosts<'a> {
                 self.world.send_to_state_half(member, StateInput::ChunkRead(read.run()))
             }
             Job::CheckRemoval => self.on_removal_check(member),
-            Job::Publish => self.on_publish_name(member),
+            Job::GetReady => self.get_ready(member),
+            Job::Apply => self.apply(member),
+            Job::BackUp => self.back_up(member),
+            Job::MeasureDisk => self.measure_small_disk(member),
         }
     }
 }

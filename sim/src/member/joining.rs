@@ -2,13 +2,15 @@
 //! flags, and corrects the flags if the process ends with an error.
 
 use crate::engine::checker::Checker;
-use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::clock::Nanos;
 use crate::engine::text::about;
 use crate::member::event::Answer;
+use crate::member::flags::{InitialCluster, initial_cluster};
 use crate::member::handshake::roster;
-use crate::member::host::InitialCluster;
 use crate::member::hosts::Hosts;
-use crate::member::members::{Members, initial_cluster, peer_urls};
+use crate::member::inquiry::logged_roster;
+use crate::member::members::Members;
+use crate::member::start::{Question, Start};
 use crate::member::timer::Job;
 use crate::recording::words;
 use quorate_checker::history::OpId;
@@ -17,14 +19,13 @@ use quorate_core::cluster::auto_join::JoinReply;
 use quorate_core::cluster::joining::{
     ASK_AGAIN_AFTER, CONFIRM_TIMEOUT, JOIN_TIMEOUT, JoinError, Joining, Place,
 };
+use quorate_core::cluster::start::Step;
 use quorate_core::member::Body;
 use quorate_core::wal::Identity;
 
 /// Client number of new members. Each operation id also has the numbers of the new member and of the member
 /// it asks.
 const JOINING_CLIENT: u64 = 4_000;
-/// The minimum pause before a process that could not join is restarted.
-const PAUSE: Nanos = 300 * MILLISECOND;
 
 /// Whether a new member sent this operation.
 pub(crate) const fn is_op(op: OpId) -> bool {
@@ -32,90 +33,48 @@ pub(crate) const fn is_op(op: OpId) -> bool {
 }
 
 impl Hosts<'_> {
-    /// A member without entries asks all others for its *place* (its id and the list of members), and starts
-    /// once it has an answer. `known`: the identity in the log of an earlier start.
-    pub fn begin_joining(&mut self, member: usize, known: Option<Identity>) {
-        let listed = self.world.members.listed_with(member);
-        let host = &mut self.world.members[member];
-        let flags = host.initial_cluster.get_or_insert(listed).clone();
-        let joining = Joining::new(flags, host.id.to_string()).known_as(known);
-        let others: Vec<usize> = joining.others().map(|(name, _)| self.world.members.named(name)).collect();
-        self.world.members[member].joining = Some(joining);
-        for of in others {
-            let latency = self.world.client_latency();
+    /// Asks all listed members for the *place* of a new one: its id, and the list of members. `known`: the identity in
+    /// the log of an earlier start.
+    pub fn ask_for_place(&mut self, member: usize, known: Option<Identity>) -> Question {
+        if self.world.members[member].flags.listed.is_empty() {
+            self.world.members[member].flags.listed = self.world.members.listed_with(member);
+        }
+        let flags = &self.world.members[member].flags;
+        let joining = Joining::new(flags.listed.clone(), flags.name.clone()).known_as(known);
+        for (name, _) in joining.others() {
+            let (latency, of) = (self.world.client_latency(), self.world.members.named(name));
             self.world.plan(member, latency, Job::RequestPlace { of });
         }
         self.world.plan(member, JOIN_TIMEOUT.as_nanos() as Nanos, Job::GiveUpJoining);
+        Question::Place(joining)
     }
 
-    fn logged_roster(&self, member: usize) -> Roster {
-        let process = self.world.members.process(member);
-        roster(self.world, member).as_logged(process.log.consensus().configuration())
+    fn joining(&mut self, member: usize) -> Option<&mut Joining> {
+        match self.world.members[member].starting.as_deref_mut() {
+            Some((_, Question::Place(joining))) => Some(joining),
+            _ => None,
+        }
     }
 
     pub fn on_give_up_joining(&mut self, member: usize) {
-        if let Some(joining) = self.world.members[member].joining.take() {
-            self.on_cannot_join(member, &joining.give_up());
+        if let Some((start, Question::Place(joining))) =
+            self.world.members[member].starting.take().map(|own| *own)
+        {
+            self.end_joining(member, start, Err(joining.give_up()));
         }
     }
 
-    /// The process ends. Its operator restarts it with the members that it printed, or with the current
-    /// members' list.
-    fn on_cannot_join(&mut self, member: usize, error: &JoinError) {
-        self.world.trace.log(self.world.now, || about!([member], "{member} cannot join: {error}"));
-        let host = &mut self.world.members[member];
-        host.joining = None;
-        host.initial_cluster = match error {
-            JoinError::Differs { running, .. } => {
-                let printed = running.members.iter().map(|member| (member.member, member.peer_urls.clone()));
-                Some(initial_cluster(printed)).filter(|flags| flags.contains_key(&host.id.to_string()))
-            }
-            _ => None,
-        };
-        if let JoinError::Wiped(_) = error {
-            let text = format!("never had data, but cannot join: {error}");
-            return self.world.verdict.blame(Checker::Membership, member, text);
-        }
-        // Events for the ended process are ignored.
-        host.incarnation += 1;
-        let delay = host.rng.long_tail(PAUSE, SECOND);
-        self.world.restart_after(member, delay);
-    }
-}
-
-impl Members {
-    /// The flags that an operator writes for a new member: all current members and the new one.
-    fn listed_with(&self, member: usize) -> InitialCluster {
-        let host = &self[member];
-        let listed = self.configuration.peer_urls.clone();
-        initial_cluster(listed.into_iter().chain([(host.id, peer_urls(host.id, host.moves))]))
-    }
-
-    fn named(&self, name: &str) -> usize {
-        (0..self.len()).find(|member| self[*member].id.to_string() == name).expect("on the members' list")
-    }
-
-    fn describe(&self, member: usize, roster: &Roster) -> JoinReply {
-        JoinReply::Accepted(roster.describe(self.process(member).connections.identity.cluster))
-    }
-}
-
-impl Hosts<'_> {
     /// Handles a new member's request for its place.
     pub fn on_place_request(&mut self, member: usize, of: usize) {
-        let (host, other) = (&self.world.members[member], &self.world.members[of]);
-        let Some(joining) = &host.joining else { return };
-        let urls_of_other = peer_urls(other.id, other.moves);
-        let is_listed = joining.others().any(|(name, urls)| {
-            *name == other.id.to_string() && urls.iter().any(|url| urls_of_other.contains(url))
-        });
-        let is_cut = self.world.network.cut(member, of).or(self.world.network.cut(of, member)).is_some();
-        let answers = is_listed && !is_cut && other.process.is_some() && other.paused == 0;
+        if self.joining(member).is_none() {
+            return;
+        }
         self.world.plan(member, ASK_AGAIN_AFTER.as_nanos() as Nanos, Job::RequestPlace { of });
-        if !answers {
+        let (host, other) = (&self.world.members[member], &self.world.members[of]);
+        if self.world.reach(member, &host.flags.listed[&other.flags.name]) != Some(of) || !other.is_open() {
             return self.on_place_answer(member, of, JoinReply::Wait("it does not answer".into()));
         }
-        let roster = self.logged_roster(of);
+        let roster = logged_roster(self.world, of);
         let has_leader = self.world.members.process(of).log.status().leader.is_some();
         if roster.needs_no_quorum(has_leader) {
             return self.on_place_answer(member, of, self.world.members.describe(of, &roster));
@@ -128,7 +87,7 @@ impl Hosts<'_> {
     pub fn on_roster_read(&mut self, op: OpId, answer: Answer) {
         let other = (op % 1_000_000) as usize;
         let (member, of) = (other / 1_000, other % 1_000);
-        let logged = self.logged_roster(of);
+        let logged = logged_roster(self.world, of);
         let answer = match answer {
             Ok(_) => self.world.members.describe(of, &roster(self.world, of)),
             Err(_) if logged.has_newcomers() => self.world.members.describe(of, &logged),
@@ -138,25 +97,58 @@ impl Hosts<'_> {
     }
 
     fn on_place_answer(&mut self, member: usize, of: usize, answer: JoinReply) {
-        let name = self.world.members[of].id.to_string();
-        let Some(joining) = self.world.members[member].joining.as_mut() else { return };
-        match joining.on_answer(&name, answer) {
-            Ok(None) => {}
-            Ok(Some(place)) => self.use_place(member, place),
-            Err(error) => self.on_cannot_join(member, &error),
+        let name = self.world.members[of].flags.name.clone();
+        if let Some(end) =
+            self.joining(member).and_then(|joining| joining.on_answer(&name, answer).transpose())
+        {
+            let (start, _) = *self.world.members[member].starting.take().expect("it joins");
+            self.end_joining(member, start, end);
         }
     }
 
-    fn use_place(&mut self, member: usize, place: Place) {
-        let host = &mut self.world.members[member];
-        host.joining = None;
-        if place.identity != (Identity { cluster: self.world.cluster, member: host.id }) {
-            let text = format!(
-                "belongs to cluster {}, but joins cluster {} as n{}",
-                self.world.cluster, place.identity.cluster, place.identity.member
-            );
-            return self.world.verdict.blame(Checker::Membership, member, text);
+    fn end_joining(&mut self, member: usize, start: Start, place: Result<Place, JoinError>) {
+        let step = start.starter.on_place(place.clone().map_err(|error| error.to_string()));
+        match (place, &step) {
+            (Err(error), Step::Refuse(_)) => self.on_cannot_join(member, &error),
+            _ => self.follow(member, start, step),
         }
-        self.start(member, Some(place));
+    }
+
+    /// The process ends. Its operator restarts it with the members that it printed, or with the current
+    /// members' list.
+    fn on_cannot_join(&mut self, member: usize, error: &JoinError) {
+        self.world.log(|| about!([member], "{member} cannot join: {error}"));
+        let flags = &mut self.world.members[member].flags;
+        flags.listed.clear();
+        match error {
+            JoinError::Differs { running, .. } => {
+                let printed = running.members.iter().map(|member| (member.member, member.peer_urls.clone()));
+                let printed =
+                    Some(initial_cluster(printed)).filter(|listed| listed.contains_key(&flags.name));
+                flags.listed = printed.unwrap_or_default();
+            }
+            JoinError::Wiped(_) => {
+                let text = format!("never had data, but cannot join: {error}");
+                return self.world.verdict.blame(Checker::Membership, member, text);
+            }
+            JoinError::Alone | JoinError::Unanswered(_) => {}
+        }
+        self.restart_soon(member);
+    }
+}
+
+impl Members {
+    /// The flags that an operator writes for a new member: all current members and the new one.
+    fn listed_with(&self, member: usize) -> InitialCluster {
+        let listed = self.configuration.peer_urls.clone();
+        initial_cluster(listed.into_iter().chain([(self[member].id, self[member].urls())]))
+    }
+
+    fn named(&self, name: &str) -> usize {
+        self.iter().position(|host| host.flags.name == name).expect("on the members' list")
+    }
+
+    fn describe(&self, member: usize, roster: &Roster) -> JoinReply {
+        JoinReply::Accepted(roster.describe(self.process(member).connections.identity.cluster))
     }
 }

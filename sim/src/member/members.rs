@@ -3,7 +3,9 @@
 use crate::engine::randomness::Rng;
 use crate::member::connections::Connections;
 use crate::member::damage::Damage;
-use crate::member::host::{InitialCluster, Member, Process};
+use crate::member::flags::Flags;
+use crate::member::host::{Member, Process};
+use quorate_core::cluster::admission::Channel;
 use quorate_core::consensus::Configuration;
 use quorate_core::types::{ClusterId, MemberId, Term};
 use quorate_core::wal::bootstrap_entries;
@@ -23,7 +25,8 @@ pub(crate) struct Members {
 
 impl Members {
     pub fn new(seed: u64, count: usize) -> Self {
-        let hosts = (0..count).map(|index| Member::new(seed, index)).collect();
+        let mut hosts = Vec::from_iter((0..count).map(|index| Member::new(seed, index)));
+        hosts.iter_mut().for_each(|host| host.flags = Flags::of_founder(host.id, count));
         Self { hosts, configuration: bootstrap_entries(&founders(count)).1, damage: Damage::default() }
     }
 
@@ -87,20 +90,33 @@ impl Members {
     }
 
     /// Whether the current processes of both members have accepted a connection in this direction.
-    pub fn is_connected(&self, from: usize, to: usize) -> bool {
+    pub fn is_connected(&self, from: usize, to: usize, channel: Channel) -> bool {
         let (Some(sender), Some(receiver)) = (self.connections(from), self.connections(to)) else {
             return false;
         };
-        [(&sender.open, &receiver.identity), (&receiver.accepted, &sender.identity)]
-            .iter()
-            .all(|(known, peer)| known.get(&peer.member).is_some_and(|known| known.process == peer.process))
+        sender.open.get(&(receiver.identity.member, channel)) == Some(&(to, receiver.identity.process))
+            && receiver
+                .accepted
+                .get(&(from, channel))
+                .is_some_and(|peer| peer.process == sender.identity.process)
+    }
+
+    /// The host to which a running member has a connection for this peer.
+    pub fn connected_to(&self, member: usize, peer: MemberId, channel: Channel) -> Option<usize> {
+        let &(to, _) = self.process(member).connections.open.get(&(peer, channel))?;
+        self.is_connected(member, to, channel).then_some(to)
+    }
+
+    /// The host with a process that listens at one of these URLs.
+    pub fn listening_at<'a>(&self, mut urls: impl Iterator<Item = &'a String>) -> Option<usize> {
+        let listens =
+            |host: &Member, url| (host.is_open() || host.starting.is_some()) && host.urls().contains(url);
+        urls.find_map(|url| self.iter().position(|host| listens(host, url)))
     }
 
     pub fn knows_address(&self, member: usize, other: usize) -> bool {
-        let other = &self[other];
-        let there = peer_urls(other.id, other.moves);
-        self.connections(member)
-            .is_some_and(|known| known.addresses.of(other.id).any(|url| there.contains(url)))
+        let (id, there) = (self[other].id, self[other].urls());
+        self.connections(member).is_some_and(|known| known.addresses.of(id).any(|url| there.contains(url)))
     }
 
     /// Whether a kill now can have an effect.
@@ -122,9 +138,4 @@ pub(crate) fn peer_urls(member: MemberId, moves: u64) -> Vec<String> {
 
 pub(crate) fn founders(members: usize) -> Vec<(MemberId, Vec<String>)> {
     (1..=members as u64).map(|id| (MemberId(id), peer_urls(MemberId(id), 0))).collect()
-}
-
-/// The simulated operator names each member after its id.
-pub(crate) fn initial_cluster(members: impl IntoIterator<Item = (MemberId, Vec<String>)>) -> InitialCluster {
-    members.into_iter().map(|(id, urls)| (id.to_string(), urls)).collect()
 }

@@ -5,13 +5,14 @@ use crate::engine::counters::FaultClass;
 use crate::engine::network::{Content, Greeting, Packet, Transmission, is_significant};
 use crate::engine::situations::Situation;
 use crate::engine::text::about;
+use crate::member::connections::channel_of;
 use crate::member::event::Event;
 use crate::member::host::Illness;
 use crate::member::hosts::Hosts;
-use crate::member::members::index_of;
 use crate::member::world::World;
 use crate::setting::phase::Phase;
 use bytes::Bytes;
+use quorate_core::cluster::admission::Channel;
 use quorate_core::consensus::{Envelope, ForwardMessage, Message, RaftMessage};
 use quorate_core::member::{LogEffect, LogInput};
 use quorate_core::storage::codec::encoded;
@@ -24,14 +25,13 @@ const HASHED_BYTES: usize = 16;
 const LOST_FORWARDS_PERMILLE: u64 = 200;
 
 impl Hosts<'_> {
-    pub fn on_arrive(&mut self, to: usize, envelope: Envelope) {
-        let from = index_of(envelope.from);
+    pub fn on_arrive(&mut self, to: usize, from: usize, envelope: Envelope) {
         if self.world.members[to].process.is_none() {
             return;
         }
         // Messages still arrive after their connection ends, even at a later process of the receiver. But
         // they must not get around the admission that keeps a wiped member out.
-        if self.world.members[to].wiped && !self.world.members.is_connected(from, to) {
+        if self.world.members[to].wiped && !self.world.members.is_connected(from, to, channel_of(&envelope)) {
             return self.world.fault_counters.reached(Situation::LateMessageAtWipedMember);
         }
         if self.check_again(to, from) {
@@ -51,9 +51,9 @@ impl Hosts<'_> {
         self.world.send_to_log_half(to, LogInput::Peer(envelope));
     }
 
-    pub fn on_peer_closed(&mut self, member: usize, peer: MemberId) {
+    pub fn on_peer_closed(&mut self, member: usize, host: usize, peer: MemberId) {
         if let Some(process) = self.world.members[member].process.as_mut() {
-            process.connections.closed(peer);
+            process.connections.closed(host);
         }
         self.world.send_to_log_half(member, LogInput::PeerClosed(peer));
     }
@@ -66,13 +66,14 @@ impl Hosts<'_> {
             // The connection has ended with one of its processes.
             Content::Handshake(_, incarnations) if incarnations != current => {}
             Content::Handshake(Greeting::Hello, _) => self.on_hello(to, from, bytes),
-            Content::Handshake(Greeting::Reply, _) => {
+            Content::Handshake(Greeting::Reply(peer, channel), _) => {
                 let reply = world.wire.read(&[], bytes, 1, &mut world.rng).remove(0);
-                self.on_hello_reply(to, from, reply);
-                self.flush_queues(to, from);
+                self.on_hello_reply(to, from, (peer, channel), reply);
             }
             Content::Handshake(Greeting::Leave, _) => self.on_frames(packet, 1),
-            Content::Messages(count) => self.on_frames(packet, count),
+            // The next process of a host may belong to another cluster.
+            Content::Messages(_, incarnations) if world.has_stories() && incarnations != current => {}
+            Content::Messages(count, _) => self.on_frames(packet, count),
         }
     }
 
@@ -85,7 +86,7 @@ impl Hosts<'_> {
                 );
             }
             match frame {
-                Frame::Message(envelope) => self.on_arrive(*to, envelope),
+                Frame::Message(envelope) => self.on_arrive(*to, *from, envelope),
                 Frame::Leave(reply) => self.on_rejected(*to, reply),
                 _ => panic!("member {from} has not sent this kind of frame"),
             }
@@ -94,30 +95,25 @@ impl Hosts<'_> {
 
     /// Some messages wait in their queue for the later ones of the same flush.
     pub fn send(&mut self, member: usize, envelope: Envelope) {
-        let to = index_of(envelope.to);
-        if self.world.members.get(to).is_none_or(|host| host.process.is_none()) {
-            return;
-        }
+        let (peer, channel) = (envelope.to, channel_of(&envelope));
         let host = &mut self.world.members[member];
         let process = host.process.as_mut().expect("only while it sends");
         process.connections.push(envelope);
+        let follows = |later: &Envelope| later.to == peer && channel_of(later) == channel;
         let is_last = !process
             .log_effects
             .iter()
-            .any(|effect| matches!(effect, LogEffect::Send(later) if index_of(later.to) == to));
+            .any(|effect| matches!(effect, LogEffect::Send(later) if follows(later)));
         if is_last || host.rng.permille(300) {
-            self.flush_queues(member, to);
+            self.flush_queue(member, peer, channel);
         }
     }
 
-    /// Writes the waiting messages of each connection in one or more packets.
-    fn flush_queues(&mut self, member: usize, to: usize) {
-        if !self.world.members.is_connected(member, to) {
-            return;
-        }
-        let peer = self.world.members[to].id;
+    /// Writes the waiting messages of a connection in one or more packets.
+    pub fn flush_queue(&mut self, member: usize, peer: MemberId, channel: Channel) {
+        let Some(to) = self.world.members.connected_to(member, peer, channel) else { return };
         let limit = self.world.members[member].rng.long_tail(1, 64 << 10) as usize;
-        for batch in self.world.members.process_mut(member).connections.take_queued(peer, limit) {
+        for batch in self.world.members.process_mut(member).connections.take_queued(peer, channel, limit) {
             let batch: Vec<Envelope> =
                 batch.into_iter().filter_map(|envelope| self.pass(member, to, envelope)).collect();
             self.write_frames(member, to, batch);
@@ -177,7 +173,7 @@ impl Hosts<'_> {
         if batch.iter().any(|envelope| is_significant(&envelope.message)) {
             count_effects(world, to, transmission);
         }
-        let content = Content::Messages(batch.len());
+        let content = Content::Messages(batch.len(), [member, to].map(|end| world.members[end].incarnation));
         let frames: Vec<Bytes> =
             batch.into_iter().map(|envelope| encoded(PROTOCOL, &Frame::Message(envelope))).collect();
         let bytes = Bytes::from(frames.concat());

@@ -5,17 +5,19 @@ use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::counters::FaultClass;
 use crate::engine::text::about;
 use crate::member::event::{Answer, Event, Position};
-use crate::member::host::{Half, Illness};
+use crate::member::host::{Half, Illness, Process};
 use crate::member::hosts::Hosts;
 use crate::member::joining;
 use crate::member::timer::Job;
+use crate::member::volume::keys;
+use crate::setting::outline::Stories;
 use crate::setting::phase::Phase;
 use quorate_core::command::{ApplyError, Command};
 use quorate_core::consensus::Role;
 use quorate_core::machine::{ApplyObserver, View};
 use quorate_core::member::{
-    DigestEvent, LocalRequestId, LogEffect, LogInput, MemberEvent, SnapshotEvent, StateEffect, StateInput,
-    ToLogHalf, ToStateHalf, WalDone,
+    DigestEvent, LocalRequestId, LogEffect, LogHalf, LogInput, MemberEvent, SnapshotEvent, StateEffect,
+    StateHalf, StateInput, ToLogHalf, ToStateHalf, WalDone,
 };
 use quorate_core::types::{LogIndex, Now};
 use quorate_testkit::MemoryStore;
@@ -114,13 +116,15 @@ impl Hosts<'_> {
 
     /// Without an input, the step is a flush.
     fn step_log(&mut self, member: usize, now: Now, input: Option<LogInput>, out: &mut Vec<LogEffect>) {
-        let log = &mut self.world.members.process_mut(member).log;
+        let Process { log, twin, .. } = self.world.members.process_mut(member);
         let before = Position::of(log);
         let first = out.len();
-        match input.clone() {
+        let step = |log: &mut LogHalf, out: &mut Vec<_>| match input.clone() {
             Some(input) => log.step(now, input, out),
             None => log.flush(now, out),
-        }
+        };
+        step(log, out);
+        twin.iter_mut().for_each(|twin| step(&mut twin.log, &mut Vec::new()));
         self.emit(
             member,
             &Event::LogStep { now: now.monotonic, input: input.as_ref(), before, effects: &out[first..] },
@@ -240,15 +244,17 @@ impl Hosts<'_> {
         input: Option<StateInput<MemoryStore>>,
         out: &mut Vec<StateEffect<MemoryStore>>,
     ) {
-        let state = &mut self.world.members.process_mut(member).state;
+        let Process { state, twin, .. } = self.world.members.process_mut(member);
         let is_flush = input.is_none();
         let first = out.len();
         let message = if let Some(StateInput::Log(message)) = &input { Some(message.clone()) } else { None };
         let stored = if let Some(StateInput::Store(done)) = &input { Some(done.clone()) } else { None };
-        match input {
+        let step = |state: &mut StateHalf<_>, input, out: &mut Vec<_>| match input {
             Some(input) => state.step(now, input, out),
             None => state.flush(now, out),
-        }
+        };
+        twin.iter_mut().for_each(|twin| step(&mut twin.state, input.clone(), &mut Vec::new()));
+        step(state, input, out);
         let effects = &out[first..];
         self.emit(
             member,
@@ -337,11 +343,11 @@ impl Hosts<'_> {
             }
             MemberEvent::Removed => self.on_removed(member),
             MemberEvent::Outdated(dismissal) => {
-                self.on_fatal(member, &dismissal.explain(self.world.members[member].id))
+                self.on_outdated(member, &dismissal.explain(self.world.members[member].id))
             }
             MemberEvent::Opened => {
                 self.world.plan(member, 0, Job::Dial);
-                self.on_publish_name(member);
+                self.world.plan(member, 0, Job::GetReady);
             }
             MemberEvent::NoLongerFresh => {
                 self.world.members.process_mut(member).connections.identity.fresh = false
@@ -380,6 +386,11 @@ impl Hosts<'_> {
         self.world.trace.hash.mix(view.applied().index.0);
         self.world.trace.hash.mix(view.digest() as u64);
         self.world.newest_revision = self.world.newest_revision.max(view.revision());
+        if self.world.outline.stories == Some(Stories::Accidents)
+            && view.revision() != self.world.members.process(member).view.revision()
+        {
+            self.world.members[member].keys.extend(keys(&view));
+        }
         let process = self.world.members.process_mut(member);
         process.connections.identity.lineage = process.connections.announced.lineage.or(view.lineage().id);
         let before = std::mem::replace(&mut process.view, view);
@@ -394,7 +405,12 @@ impl Hosts<'_> {
         };
         let op = pending.op.filter(|_| !pending.cancelled);
         self.emit(member, &Event::Answered { local_id, op, answer: &answer });
-        if let Some(op) = op.filter(|op| joining::is_op(*op)) {
+        let Some(process) = self.world.members[member].process.as_mut() else { return };
+        if process.task_request.take_if(|own| *own == local_id).is_some() {
+            self.on_task_answered(member, &answer);
+        } else if process.backup_request.take_if(|own| *own == local_id).is_some() {
+            self.on_backup_read(member, &answer);
+        } else if let Some(op) = op.filter(|op| !self.world.has_stories() && joining::is_op(*op)) {
             self.on_roster_read(op, answer);
         }
     }

@@ -6,31 +6,42 @@ use crate::engine::counters::FaultClass;
 use crate::engine::situations::Situation;
 use crate::engine::text::about;
 use crate::member::event::Event;
-use crate::member::handshake::REMOVAL_CHECK_PAUSE;
 use crate::member::hosts::Hosts;
 use crate::member::timer::Job;
 use crate::setting::phase::Phase;
-use quorate_core::cluster::admission::AdmissionError;
+use quorate_core::cluster::admission::{AdmissionError, Channel};
 
 /// How many of a thousand process deaths are power failures; the second constant applies to processes that
 /// ended because their disk failed.
 const POWER_LOSS_PERMILLE: u64 = 800;
 const POWER_LOSS_AFTER_FAILURE_PERMILLE: u64 = 200;
+/// How often a removed member tries to reach others that know of its removal.
+const REMOVAL_CHECK_PAUSE: Nanos = 200 * MILLISECOND;
 
 impl Hosts<'_> {
     /// Ends the process. Its disk and store keep what a crash leaves. `down`: when it restarts; `None`:
     /// never.
     pub fn kill(&mut self, member: usize, down: Option<Nanos>) {
-        let may_break = self.may_lose(member);
         let host = &mut self.world.members[member];
-        let Some(process) = host.process.take() else { return };
+        if host.process.is_none() && host.starting.is_none() {
+            return;
+        }
+        // Usually the power of the machine fails, too. Otherwise unsynced data stays in the page cache.
+        let has_failed = host.process.as_ref().is_some_and(|process| process.down.is_some());
+        let permille = if has_failed { POWER_LOSS_AFTER_FAILURE_PERMILLE } else { POWER_LOSS_PERMILLE };
+        let power_lost = host.disk_rng.permille(permille);
+        self.end_process(member, power_lost, down);
+    }
+
+    /// As [`Self::kill`], also in the middle of a step of a start.
+    pub fn end_process(&mut self, member: usize, power_lost: bool, down: Option<Nanos>) {
+        let may_break = self.world.members[member].process.is_some() && self.may_lose(member);
+        let host = &mut self.world.members[member];
+        let process = host.process.take();
+        (host.starting, host.has_left) = (None, false);
         host.incarnation += 1;
         host.faults.fail_next_sync = None;
         host.faults.kill_at_write = None;
-        // Usually the power of the machine fails, too. Otherwise unsynced data stays in the page cache.
-        let permille =
-            if process.down.is_some() { POWER_LOSS_AFTER_FAILURE_PERMILLE } else { POWER_LOSS_PERMILLE };
-        let power_lost = host.disk_rng.permille(permille);
         if power_lost {
             if host.disk.crash(host.disk_rng.stream()).any {
                 self.world.fault_counters.fired(FaultClass::Torn);
@@ -42,14 +53,17 @@ impl Hosts<'_> {
         } else {
             host.disk.kill(host.disk_rng.stream());
         }
-        if let Some(write) = process.writes.front() {
-            self.world.fault_counters.fired(FaultClass::SplitWrite);
-            let is_split = process.durable.hard_state && write.carries.entries && !write.carries.hard_state;
-            self.world.fault_counters.mattered_if(FaultClass::SplitWrite, is_split);
+        if let Some(process) = process {
+            if let Some(write) = process.writes.front() {
+                self.world.fault_counters.fired(FaultClass::SplitWrite);
+                let is_split =
+                    process.durable.hard_state && write.carries.entries && !write.carries.hard_state;
+                self.world.fault_counters.mattered_if(FaultClass::SplitWrite, is_split);
+            }
+            self.emit(member, &Event::Died { power_lost });
+            self.world.network.close_connections(member);
+            self.world.close_connections(member);
         }
-        self.emit(member, &Event::Died { power_lost });
-        self.world.network.close_connections(member);
-        self.world.close_connections(member);
         self.world.nodes.kill(member);
         if let Some(down) = down {
             self.world.restart_after(member, down);
@@ -85,7 +99,7 @@ impl Hosts<'_> {
         if self.world.members.is_member(member) {
             return;
         }
-        (0..self.world.members.len()).for_each(|other| self.dial(member, other));
+        self.known_peers(member).into_iter().for_each(|peer| self.dial(member, peer, Channel::Control));
         // All members that the process knows have moved or left, so the operator must stop it.
         if self.world.phase != Phase::Chaos
             && !self.world.members.alive().any(|other| self.world.members.knows_address(member, other))
@@ -98,6 +112,10 @@ impl Hosts<'_> {
 
     /// The process stops itself. This is correct if its disk failed or its state store could not be read.
     pub(super) fn on_fatal(&mut self, member: usize, reason: &str) {
+        if self.world.has_stories() && self.world.members.process(member).down.is_none() {
+            self.kill(member, None);
+            return self.world.lose(member, reason);
+        }
         if reason == AdmissionError::Wiped(self.world.members[member].id).to_string() {
             self.world.fault_counters.mattered(FaultClass::Wipe);
             self.kill(member, None);
@@ -119,8 +137,29 @@ impl Hosts<'_> {
         }
     }
 
+    /// The process has learned that its data must not act as the member.
+    pub(super) fn on_outdated(&mut self, member: usize, reason: &str) {
+        self.world.members[member].marks.outdated = Some(reason.into());
+        if self.world.has_stories() { self.leave(member, reason) } else { self.on_fatal(member, reason) }
+    }
+
+    /// In a story, the process ends. With `--auto-join`, it replaces itself by one that applies.
+    fn leave(&mut self, member: usize, reason: &str) {
+        if self.world.members[member].flags.auto_join && self.world.members[member].process.is_some() {
+            self.world.log(|| about!([member], "{member} starts again: {reason}"));
+            self.end_process(member, false, Some(0));
+            self.world.members[member].has_left = self.world.members[member].marks.outdated.is_none();
+        } else {
+            self.kill(member, None);
+            self.world.lose(member, reason);
+        }
+    }
+
     /// A removed member stops itself. Sometimes its operator starts it again.
     pub fn on_removed(&mut self, member: usize) {
+        if self.world.has_stories() {
+            return self.leave(member, "it was removed");
+        }
         if self.world.members.is_member(member) {
             let text = "stops because it was removed, but it is a member";
             return self.world.verdict.blame(Checker::Membership, member, text);

@@ -44,9 +44,14 @@ impl Default for SimStore {
 }
 
 impl SimStore {
+    /// A store with these durable rows.
+    pub fn of(rows: MemoryStore) -> Self {
+        Self { states: vec![rows], ..Self::default() }
+    }
+
     /// A copy, as if an operator had copied the directory.
     pub fn copied(&self) -> Self {
-        Self { states: vec![self.newest().clone()], ..Self::default() }
+        Self::of(self.newest().clone())
     }
 
     fn newest(&self) -> &MemoryStore {

@@ -36,7 +36,8 @@ impl Hosts<'_> {
     fn clean_later(&mut self, member: usize, cleaning: Cleaning) {
         let host = &mut self.world.members[member];
         let process = host.process.as_mut().expect("runs");
-        if host.store_rng.permille(500) {
+        // A cleaning that is put off needs a further write, and a full machine accepts none.
+        if host.hardware.is_none() && host.store_rng.permille(500) {
             process.cleaning = Some(cleaning);
         } else {
             process.cleaning = None;
@@ -72,6 +73,11 @@ impl Hosts<'_> {
         process.store_busy = false;
         let task = process.tasks.pop_front().expect("something was being done");
         let mut has_deleted = matches!(task, StoreWork::SwitchState { .. } | StoreWork::BeginState { .. });
+        let stored = match &task {
+            StoreWork::Persist { batch, .. } => Some(batch.bytes as u64),
+            StoreWork::StoreRows { .. } => Some(0),
+            _ => None,
+        };
         let done = match task {
             StoreWork::Persist { number, batch, .. } => {
                 host.store.commit(&batch);
@@ -122,6 +128,9 @@ impl Hosts<'_> {
                 return self.pump_store(member);
             }
         };
+        if let Some(bytes) = stored {
+            self.emit(member, &Event::Stored { bytes });
+        }
         if has_deleted {
             self.emit(member, &Event::StateDeleted);
         }

@@ -37,7 +37,8 @@ pub(crate) enum HostTimer {
 #[derive(Debug)]
 pub(crate) enum Job {
     Dial,
-    PeerClosed { peer: MemberId },
+    PeerClosed { host: usize, peer: MemberId },
+    EndInquiry,
     RequestPlace { of: usize },
     GiveUpJoining,
     RunLog,
@@ -49,7 +50,10 @@ pub(crate) enum Job {
     StoreDone,
     LogRead { segment: SegmentId, offset: u64, length: u32 },
     ReadChunk { read: Box<ReadChunk<MemoryStore>> },
-    Publish,
+    GetReady,
+    Apply,
+    BackUp,
+    MeasureDisk,
     CheckRemoval,
 }
 

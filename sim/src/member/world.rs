@@ -8,6 +8,8 @@ use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::text::{Text, about};
 use crate::engine::verdict::Verdict;
 use crate::engine::wire::Wire;
+use crate::member::applying::APPLICANTS;
+use crate::member::bucket::Buckets;
 use crate::member::host::{Half, Member};
 use crate::member::members::{CLUSTER, Members, peer_urls};
 use crate::member::timer::{HostTimer, Job};
@@ -18,7 +20,7 @@ use crate::setting::phase::Phase;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::consensus::Envelope;
-use quorate_core::member::{Body, LogInput, Request, StateInput};
+use quorate_core::member::{Body, LocalRequestId, LogInput, Request, StateInput};
 use quorate_core::types::{ClusterId, MemberId, Monotonic, Revision, Term};
 use quorate_testkit::MemoryStore;
 use std::cell::Cell;
@@ -37,6 +39,9 @@ pub(crate) struct World {
     pub members: Members,
     pub network: Network,
     pub wire: Wire,
+    pub buckets: Buckets,
+    /// The id of the newest application.
+    pub newest_applicant: MemberId,
     pub rng: Rng,
     pub verdict: Verdict,
     /// The number of members that clients know.
@@ -89,6 +94,8 @@ impl World {
             parameters: Parameters::draw(&outline),
             members: Members::new(seed, count),
             network,
+            buckets: Buckets::default(),
+            newest_applicant: APPLICANTS,
             wire: Wire::new(|packet| post(HostTimer::Packet(packet))),
             rng: Rng::new(seed, Purpose::Latency, 0),
             verdict,
@@ -114,6 +121,11 @@ impl World {
             early_end: None,
             outline,
         }
+    }
+
+    /// Whether several clusters may run in this world. Then the story is the operator of all hosts.
+    pub const fn has_stories(&self) -> bool {
+        self.outline.stories.is_some()
     }
 
     /// Adds a line if the trace is recorded.
@@ -154,18 +166,32 @@ impl World {
         self.after(delay, HostTimer::Restart { member, incarnation: self.members[member].incarnation });
     }
 
-    /// Sends a request of the simulator itself to a running member. Without `op`, the response is ignored.
-    pub fn submit(&mut self, member: usize, op: Option<OpId>, deadline: Option<Monotonic>, body: Body) {
-        let Some(process) = self.members[member].process.as_mut() else { return };
-        let local_id = process.open_ticket(op);
+    /// Sends a request of the simulator itself, if the member runs. Without `op`, no client gets the response.
+    pub fn submit(
+        &mut self,
+        member: usize,
+        op: Option<OpId>,
+        deadline: Option<Monotonic>,
+        body: Body,
+    ) -> Option<LocalRequestId> {
+        let local_id = self.members[member].process.as_mut()?.open_ticket(op);
         let request = Request { local_id, deadline, require_leader: false, body };
         self.send_to_log_half(member, LogInput::Client(request));
+        Some(local_id)
     }
 
-    /// The member is beyond repair and stays down.
+    /// The host that answers a single request of `member` at these URLs. TCP hides all faults of a link but a cut.
+    pub fn reach(&self, member: usize, urls: &[String]) -> Option<usize> {
+        let other = self.members.listening_at(urls.iter())?;
+        let is_cut = self.network.cut(member, other).or(self.network.cut(other, member)).is_some();
+        (other != member && !is_cut && self.members[other].paused == 0).then_some(other)
+    }
+
+    /// The member stays down: it is beyond repair, or waits for the operator of a story.
     pub fn lose(&mut self, member: usize, why: &str) {
+        let verb = if self.has_stories() { "stays down" } else { "is lost" };
         self.members[member].lost = true;
-        self.trace.log(self.now, || about!([member], "{member} is lost: {why}"));
+        self.trace.log(self.now, || about!([member], "{member} {verb}: {why}"));
     }
 
     /// The members that are not cut off from this one notice that its connections are closed.
@@ -174,7 +200,7 @@ impl World {
             if self.network.cut(member, other).is_none() {
                 let delay = self.rng.long_tail(150_000, 5 * MILLISECOND);
                 let peer = self.members[member].id;
-                self.plan(other, delay, Job::PeerClosed { peer });
+                self.plan(other, delay, Job::PeerClosed { host: member, peer });
             }
         }
     }

@@ -29,7 +29,10 @@ pub(super) fn execute(rooms: &mut Rooms, world: &mut World, actions: Vec<Action>
                 world.lose(member, why);
             }
             Action::Start { member, delay } => world.restart_after(member, delay),
-            Action::Join(member, place) => Hosts::new(world, rooms).start(member, Some(*place)),
+            Action::Join(member, place) => Hosts::new(world, rooms).on_accepted(member, *place),
+            Action::CutPower { member, down } => {
+                Hosts::new(world, rooms).end_process(member, true, Some(down))
+            }
             Action::AddHost => drop(world.add_host()),
             Action::Change { member, class, change } => {
                 if let (true, Some(class)) = (change(&mut world.members[member]), class) {
@@ -62,6 +65,11 @@ pub(super) fn execute(rooms: &mut Rooms, world: &mut World, actions: Vec<Action>
                 world.after(0, HostTimer::Arrive { to: index_of(envelope.to), envelope })
             }
             Action::Submit(member, body) => world.send_internal_request(member, body),
+            Action::Request { member, op, body } => _ = world.submit(member, Some(op), None, body),
+            Action::Recover(member) => Hosts::new(world, rooms).recover(member),
+            Action::Resume(member) => Hosts::new(world, rooms).resume(member),
+            Action::ChangeBuckets(change) => change(&mut world.buckets),
+            Action::End => world.done = true,
             Action::Order { member, op, order } => {
                 rooms.with_clients(world, |clients| clients.order(member, op, order))
             }

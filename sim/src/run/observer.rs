@@ -55,6 +55,7 @@ pub(super) fn observe(world: &World, member: usize, record: impl FnOnce(&mut Obs
         record(&mut Observer {
             now: world.now,
             quota_bytes,
+            has_one_log: !world.has_stories(),
             proposed: &world.proposed,
             recording,
             member,
@@ -81,6 +82,8 @@ pub(super) fn on_fault(world: &World, fault: &Fault) {
 pub(crate) struct Observer<'a> {
     pub now: Nanos,
     pub quota_bytes: Option<u64>,
+    /// Whether all members must have the same state at an index.
+    pub has_one_log: bool,
     pub proposed: &'a BTreeMap<RequestId, OpId>,
     pub recording: &'a mut Recording,
     pub member: usize,
@@ -105,7 +108,7 @@ impl Observer<'_> {
             member: self.member,
             role: Some(self.process.role),
             term: status.term.0,
-            leader: status.leader.map(words::index),
+            leader: status.leader.map(|id| if id == status.member { self.member } else { words::index(id) }),
             first: status.first.0,
             last: self.process.log.consensus().last().index.0,
             committed: status.committed.0,
@@ -157,7 +160,9 @@ impl Observer<'_> {
              {applied} with revision {revision}; {membership}"
         );
         self.note(Kind::Restart, text);
-        self.compare_state();
+        if self.has_one_log {
+            self.compare_state();
+        }
     }
 
     /// Notes dropped, new and synced entries. Returns the last synced index.

@@ -32,6 +32,17 @@ impl Listener for Rooms {
     fn on_event(&mut self, world: &mut World, member: usize, event: &Event) {
         observer::on_event(world, member, event);
         self.checks.on_member(world, member, event);
+        if !world.has_stories() {
+            self.follow_cluster(world, member, event);
+        }
+        let actions = self.faults.on_event(world, member, event);
+        actions::execute(self, world, actions);
+    }
+}
+
+impl Rooms {
+    /// Passes an event to the parts that know only one cluster.
+    fn follow_cluster(&mut self, world: &mut World, member: usize, event: &Event) {
         for (request, revision) in self.checks.auto_compactions.drain(..) {
             self.clients.sessions.record_auto_compaction(world, request, revision);
         }
@@ -42,12 +53,8 @@ impl Listener for Rooms {
             self.follow_configurations(world, member);
         }
         self.with_clients(world, |clients| clients.on_event(member, event));
-        let actions = self.faults.on_event(world, member, event);
-        actions::execute(self, world, actions);
     }
-}
 
-impl Rooms {
     /// Lets the clients work, and passes on their events.
     pub fn with_clients(&mut self, world: &mut World, work: impl FnOnce(&mut Frontend)) {
         work(&mut self.clients.at(world));

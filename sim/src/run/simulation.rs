@@ -17,6 +17,7 @@ use crate::faults::Fault;
 use crate::faults::operator::Operator;
 use crate::faults::scene::{Faults, Step};
 use crate::faults::schedule::{DRIFT_PPM_MIN, Schedule};
+use crate::member::hardware::SCALE;
 use crate::member::hosts::Hosts;
 use crate::member::timer::HostTimer;
 use crate::member::world::World;
@@ -25,6 +26,7 @@ use crate::run::liveness::Probe;
 use crate::run::recovery::Remains;
 use crate::run::rooms::Rooms;
 use crate::run::{observer, phases};
+use crate::setting::outline::Stories;
 use crate::setting::phase::Phase;
 use quorate_checker::history::Record;
 use quorate_core::types::LogIndex;
@@ -73,18 +75,18 @@ pub struct Outcomes {
 }
 
 impl Outcomes {
-    /// Adds the outcome of the world that continues after a quorum was lost at this time.
-    fn add(&mut self, second: Self, loss: Nanos) {
-        self.violation = self.violation.take().or(second.violation);
-        self.early_end = self.early_end.or(second.early_end);
-        self.hash.mix_hash(second.hash);
-        self.operations += second.operations;
-        self.completed += second.completed;
-        self.elections += second.elections;
-        self.events += second.events;
-        self.simulated += second.simulated - loss;
-        self.fault_counters.add(&second.fault_counters);
-        self.recorded_after = Some(second.recorded);
+    /// Adds the outcome of a further world, which has begun at this time.
+    pub(super) fn add(&mut self, next: Self, begun: Nanos) -> Recorded {
+        self.violation = self.violation.take().or(next.violation);
+        self.early_end = self.early_end.or(next.early_end);
+        self.hash.mix_hash(next.hash);
+        self.operations += next.operations;
+        self.completed += next.completed;
+        self.elections += next.elections;
+        self.events += next.events;
+        self.simulated += next.simulated - begun;
+        self.fault_counters.add(&next.fault_counters);
+        next.recorded
     }
 
     /// If the quorum was lost, runs the recovery and the new cluster.
@@ -97,7 +99,7 @@ impl Outcomes {
         if let Some(remains) = remains.filter(|_| self.violation.is_none()) {
             let loss = remains.at;
             if let Some(second) = remains.recover(ignored, trace_log) {
-                self.add(Box::pin(second.run()).await.0, loss);
+                self.recorded_after = Some(self.add(Box::pin(second.run()).await.0, loss));
             }
         }
         self
@@ -126,19 +128,22 @@ impl Simulation {
     pub async fn run(mut self) -> (Outcomes, Option<Box<Remains>>) {
         tasks::begin_at(self.world.now);
         quorate_core::knobs::make_small(self.world.parameters.small_knobs);
-        for member in 0..self.world.members.len() {
-            let delay = self.world.members[member].rng.below(50 * MILLISECOND);
-            self.world.after(delay, HostTimer::Restart { member, incarnation: 0 });
+        let stories = self.world.outline.stories;
+        quorate_core::knobs::shrink_disks(if stories == Some(Stories::SmallMachines) { SCALE } else { 1 });
+        // A story starts its members by itself, and has no phases.
+        if stories.is_none() {
+            self.start_members();
         }
-        if self.world.parameters.member.quota_bytes.is_some() {
-            self.world.fault_counters.fired(FaultClass::Quota);
-        }
-        for (item, scheduled) in self.schedule.faults.iter().enumerate() {
+        for (item, scheduled) in
+            self.schedule.faults.iter().enumerate().filter(|(_, of)| of.world() == stories)
+        {
             self.rooms.play(&mut self.world, item, |scene| scheduled.fault.prepare(scene));
             self.world.at(scheduled.at_ms * MILLISECOND, Due { item, fault: scheduled.fault });
         }
-        self.world.at(self.world.outline.chaos_end, Phase::Calm);
-        self.rooms.with_clients(&mut self.world, |clients| clients.begin());
+        if stories.is_none() {
+            self.world.at(self.world.outline.chaos_end, Phase::Calm);
+            self.rooms.with_clients(&mut self.world, |clients| clients.begin());
+        }
         let (end, ended) = oneshot::channel();
         let shared = Rc::new(RefCell::new(self));
         let (simulation, end) = (Rc::downgrade(&shared), RefCell::new(Some(end)));
@@ -153,6 +158,16 @@ impl Simulation {
         });
         let violation = ended.await.expect("the nodes keep their handler");
         Rc::into_inner(shared).expect("no event is being handled").into_inner().finish(violation)
+    }
+
+    fn start_members(&mut self) {
+        for member in 0..self.world.members.len() {
+            let delay = self.world.members[member].rng.below(50 * MILLISECOND);
+            self.world.after(delay, HostTimer::Restart { member, incarnation: 0 });
+        }
+        if self.world.parameters.member.quota_bytes.is_some() {
+            self.world.fault_counters.fired(FaultClass::Quota);
+        }
     }
 
     fn finish(mut self, violation: Option<(Checker, Text)>) -> (Outcomes, Option<Box<Remains>>) {
@@ -235,7 +250,9 @@ impl Simulation {
         if found.is_some() || self.world.done || self.schedule.horizon.is_some_and(|end| at > end) {
             return ControlFlow::Break(found);
         }
-        if at > WORLD_END + WORLD_END_WRITES * self.world.parameters.write_delay {
+        // Each wait of a story has its own deadline.
+        if !self.world.has_stories() && at > WORLD_END + WORLD_END_WRITES * self.world.parameters.write_delay
+        {
             return ControlFlow::Break(Some((Checker::Liveness, "the run does not end".into())));
         }
         ControlFlow::Continue(())

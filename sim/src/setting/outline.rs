@@ -31,4 +31,12 @@ pub struct Outline {
     pub drift_ppm: u64,
     /// The members that a fault may put beyond repair.
     pub condemned: BTreeSet<usize>,
+    pub stories: Option<Stories>,
+}
+
+/// The kinds of worlds for [`crate::faults::stories`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stories {
+    Accidents,
+    SmallMachines,
 }

@@ -194,6 +194,9 @@ impl Parameters {
                 0
             },
         };
+        if outline.stories.is_some() {
+            return parameters.for_stories();
+        }
         if tiny {
             parameters.tighten(apart(5));
         }
@@ -212,6 +215,34 @@ impl Parameters {
     /// How much later than usual an entry may be applied that the leader appends by itself.
     pub const fn lateness(&self) -> Nanos {
         2 * (self.apply_stall + self.write_delay)
+    }
+
+    /// Stories have short timeouts, and keep so little of the log that an absent member soon needs a snapshot. Most
+    /// other limits are those of the product, because the advice in its errors must work with them.
+    fn for_stories(self) -> Self {
+        let election = Duration::from_millis(200);
+        Self {
+            heartbeat: 40 * MILLISECOND,
+            election: election.as_nanos() as Nanos,
+            limits: Limits { retained_entries: 0, absent_after: election, ..Limits::default() },
+            machine: MachineLimits::default(),
+            member: MemberSettings {
+                sync: SyncLimits { entries: 100, ..SyncLimits::default() },
+                snapshot: SnapshotLimits { retry: election / 2, ..SnapshotLimits::default() },
+                ..MemberSettings::default()
+            },
+            wal: WalSettings { segment_bytes: 16 << 10, spare_segments: 0 },
+            inputs_per_flush: INPUTS_PER_FLUSH,
+            apply_stall: 0,
+            hides_removals: false,
+            upgrades: false,
+            purges_logs: false,
+            fails_log_reads: false,
+            strict_reconfig: true,
+            small_knobs: 0,
+            priorities: Vec::new(),
+            ..self
+        }
     }
 
     /// Gives requests the time that slow machines need, and lifts the limits that would overload them.

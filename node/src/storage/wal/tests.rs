@@ -115,35 +115,6 @@ fn an_unsynced_wal_writes_without_syncs() {
     assert_eq!(recover(home.path()).unwrap().entries.len(), 1, "the entries are written");
 }
 
-#[test]
-fn queued_writes_share_a_sync_and_small_ones_are_merged() {
-    let write_at = |segment, offset, length| WalOp::WriteAt {
-        segment: SegmentId(segment),
-        offset,
-        bytes: vec![1; length].into(),
-    };
-    let sync = |segment| WalOp::Sync { segment: SegmentId(segment) };
-    let grouped = group(vec![
-        write_at(1, 0, 1),
-        sync(1),
-        write_at(1, 1, 2),
-        sync(1),
-        write_at(1, 9, 1),
-        sync(1),
-        write_at(2, 0, 1),
-        sync(2),
-    ]);
-    assert_eq!(grouped, [write_at(1, 0, 3), write_at(1, 9, 1), sync(1), write_at(2, 0, 1), sync(2)]);
-    let large = [write_at(1, 0, 1), write_at(1, 1, JOINED_BYTES), sync(1)];
-    assert_eq!(group(vec![large[0].clone(), sync(1), large[1].clone(), sync(1)]), large);
-    let resumed = vec![WalOp::SyncDirectory, sync(1), write_at(1, 0, 1), sync(1)];
-    assert_eq!(
-        group(resumed.clone()),
-        resumed,
-        "records read after a crash are synced before the next record"
-    );
-}
-
 /// Blocks the WAL thread like a slow disk: reports each durable write, and waits for permission to continue.
 struct SlowDisk {
     durable: events::Sender<WriteNumber>,
