@@ -1,8 +1,10 @@
 harm: A member that lags leads with the vote of an old copy, although it knows of a later commit.
 changes:
   - file: core/src/consensus/election.rs
-    old: 'self.shared.has_known_commits(self.last()) => self.become_leader(),'
-    new: 'true => self.become_leader(),'
+    after: match quorum::vote_result(self.shared.membership.current(), votes) { VoteResult::Won if
+    old: self.shared.has_known_commits(self.last())
+    new: 'true'
   - file: core/src/consensus/election.rs
-    old: 'self.shared.has_known_commits(self.last()) => {'
-    new: 'true => {'
+    after: VoteResult::Open => {} VoteResult::Won if
+    old: self.shared.has_known_commits(self.last())
+    new: 'true'

@@ -208,9 +208,9 @@ mod tests {
             replicated: LogIndex(5),
             round: 6,
         });
-        insta::assert_snapshot!(hex(&encoded(&Frame::Ping(Duration::from_secs(1)))), @"040000000879808601000100");
-        insta::assert_snapshot!(hex(&encoded(&message(heartbeat))), @"0a00000015ebd3aa01010102030007040605");
-        insta::assert_snapshot!(hex(&encoded(&Frame::Leave(HelloReply::Banned("no".into())))), @"060000008da1a273010202026e6f");
+        insta::assert_snapshot!(hex(&encoded(&Frame::Ping(Duration::from_secs(1)))), @"0400000031f0a2e402000100");
+        insta::assert_snapshot!(hex(&encoded(&message(heartbeat))), @"0d0000005a308e5002010102030007000400000605");
+        insta::assert_snapshot!(hex(&encoded(&Frame::Leave(HelloReply::Banned("no".into())))), @"06000000576a1e47020202026e6f");
     }
 
     #[test]
