@@ -2,8 +2,9 @@
 
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
+use crate::member::hardware::SCALE;
 use crate::setting::mix::WorkloadShape;
-use crate::setting::outline::Outline;
+use crate::setting::outline::{Outline, Stories};
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::consensus::Limits;
 use quorate_core::kv::lease::LeaseLimits;
@@ -194,8 +195,8 @@ impl Parameters {
                 0
             },
         };
-        if outline.stories.is_some() {
-            return parameters.for_stories();
+        if let Some(stories) = outline.stories {
+            return parameters.for_stories(stories);
         }
         if tiny {
             parameters.tighten(apart(5));
@@ -219,12 +220,21 @@ impl Parameters {
 
     /// Stories have short timeouts, and keep so little of the log that an absent member soon needs a snapshot. Most
     /// other limits are those of the product, because the advice in its errors must work with them.
-    fn for_stories(self) -> Self {
+    fn for_stories(self, stories: Stories) -> Self {
         let election = Duration::from_millis(200);
+        // The reserve of a disk covers the entries that are on their way, so both shrink together.
+        let scale = if stories == Stories::SmallMachines { SCALE as usize } else { 1 };
+        let roomy = Limits::default();
         Self {
             heartbeat: 40 * MILLISECOND,
             election: election.as_nanos() as Nanos,
-            limits: Limits { retained_entries: 0, absent_after: election, ..Limits::default() },
+            limits: Limits {
+                retained_entries: 0,
+                absent_after: election,
+                append_bytes: roomy.append_bytes / scale,
+                inflight_bytes: roomy.inflight_bytes / scale,
+                ..roomy
+            },
             machine: MachineLimits::default(),
             member: MemberSettings {
                 sync: SyncLimits { entries: 100, ..SyncLimits::default() },
