@@ -29,6 +29,9 @@ pub(crate) const RESERVE_BYTES_MIN: u64 = 40 << 20;
 const CRITICAL_BYTES: u64 = 64 << 20;
 /// With less free space, a write of the state store may fail, which ends the process.
 pub(crate) const EXHAUSTED_BYTES: u64 = 4 << 20;
+/// More than the rows that a member can write between two measurements, with their copies. Small entries can write
+/// large values again, so the size of the entries sets no bound.
+const BURST_BYTES: u64 = 2 << 30;
 /// Copies of an entry that may be on the disk at once: in the WAL, in the journal, and in a table.
 const COPIES: u64 = 3;
 /// A follower accepts at least this size of puts on a critical disk. If all disks are full, the last puts before
@@ -283,7 +286,9 @@ impl DiskGuard {
 
     /// The space for new rows. `None` while no burst can fill the disk before the next measurement.
     pub fn row_room_bytes(&self) -> Option<u64> {
-        self.log_bytes().map(|_| self.space.state.free_bytes.saturating_sub(scaled(EXHAUSTED_BYTES)))
+        let free_bytes = self.space.state.free_bytes;
+        (free_bytes < scaled(BURST_BYTES) || self.log_bytes().is_some())
+            .then(|| free_bytes.saturating_sub(scaled(EXHAUSTED_BYTES)))
     }
 
     /// Whether a request may write this many bytes of values again.
@@ -470,6 +475,12 @@ mod tests {
             guard.wants_snapshot()
         });
         assert_eq!(wants, [false, true, false, false]);
+    }
+
+    #[test]
+    fn rows_are_limited_on_any_disk_that_a_burst_can_fill() {
+        let limits = [1_000, 3_000].map(|free| measured(shared(LARGE, free)).row_room_bytes());
+        assert_eq!(limits, [Some(996 * MIB), None]);
     }
 
     #[test]
