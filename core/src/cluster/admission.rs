@@ -11,6 +11,7 @@ mod dismissal;
 mod roster;
 
 use super::lineage::Fork;
+use crate::consensus::Message;
 use crate::history::{Relation, compare};
 use crate::types::{ClusterId, Incarnation, LineageId, LogId, MemberId, Monotonic};
 pub use addresses::Addresses;
@@ -33,7 +34,7 @@ pub const REMOVED: &str = "the member has been permanently removed from the clus
 pub enum Channel {
     /// Small messages, such as heartbeats and votes.
     Control,
-    /// Messages that may be large, see [`crate::consensus::Message::is_bulk`].
+    /// Messages that may be large, see [`Message::is_bulk`].
     Bulk,
 }
 
@@ -263,6 +264,8 @@ pub struct Admission {
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     incarnation: Incarnation,
+    /// The incarnation of the last process that [took part](Message::takes_part).
+    took_part: Incarnation,
     process: u64,
     lineage: Option<LineageId>,
     connections: usize,
@@ -330,6 +333,8 @@ impl Admission {
                 }
                 // A leader has checked the log of its follower. A clone that has come and gone must not lock it out.
                 Some(seen) if seen.incarnation < peer.incarnation || peer.has_leader => Earlier::Before,
+                // Nor must an old copy, which stops at its receipt before it takes part.
+                Some(seen) if !peer.fresh && seen.took_part < peer.incarnation => Earlier::Before,
                 Some(_) => Earlier::After,
             },
         };
@@ -410,17 +415,22 @@ impl Admission {
         }
         let seen = self.seen.entry(peer.member).or_insert_with(|| Seen::new(peer, now));
         if seen.process != peer.process {
-            *seen = Seen::new(peer, now);
+            let is_related = [None, peer.lineage].contains(&seen.lineage);
+            let took_part = if is_related { seen.took_part } else { Incarnation::default() };
+            *seen = Seen { took_part, ..Seen::new(peer, now) };
         }
         seen.connections += 1;
         seen.control_connections += usize::from(channel == Channel::Control);
         seen.heard = now;
     }
 
-    /// Records a sign of life.
-    pub fn heard(&mut self, peer: &PeerIdentity, now: Monotonic) {
+    /// Records a sign of life, with its message if it has one.
+    pub fn heard(&mut self, peer: &PeerIdentity, message: Option<&Message>, now: Monotonic) {
         if let Some(seen) = self.seen.get_mut(&peer.member).filter(|seen| seen.process == peer.process) {
             seen.heard = now;
+            if message.is_some_and(Message::takes_part) {
+                seen.took_part = peer.incarnation;
+            }
         }
     }
 

@@ -303,6 +303,20 @@ impl Message {
         )
     }
 
+    /// Whether the sender has voted, acknowledged or led. A process serves no client before it has done so.
+    #[must_use]
+    pub const fn takes_part(&self) -> bool {
+        matches!(
+            self,
+            Self::Raft(
+                RaftMessage::RequestVote { .. }
+                    | RaftMessage::Vote { granted: true }
+                    | RaftMessage::Append { .. }
+                    | RaftMessage::Appended { .. }
+            )
+        )
+    }
+
     /// Whether the receiver may legitimately not know the sender: the message answers one from before a
     /// truncation removed the sender, or goes to all members of a configuration that the receiver may not
     /// have.

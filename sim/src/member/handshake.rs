@@ -13,6 +13,7 @@ use crate::recording::words;
 use crate::setting::phase::Phase;
 use bytes::Bytes;
 use quorate_core::cluster::admission::{AdmissionError, Channel, PeerIdentity, Roster};
+use quorate_core::consensus::Message;
 use quorate_core::history::Holder;
 use quorate_core::member::LogInput;
 use quorate_core::storage::codec::encoded;
@@ -53,7 +54,7 @@ impl Hosts<'_> {
         {
             self.disconnect(member, from);
         } else {
-            self.on_message_from(member, from);
+            self.on_message_from(member, from, None);
         }
     }
 
@@ -224,13 +225,13 @@ impl Hosts<'_> {
         }
     }
 
-    /// Records that a message from another member has arrived.
-    pub fn on_message_from(&mut self, member: usize, from: usize) {
+    /// Records that a ping or a message from another member has arrived.
+    pub fn on_message_from(&mut self, member: usize, from: usize, message: Option<&Message>) {
         if let Some(peer) =
             self.world.members.connections(from).map(|connections| connections.identity.clone())
         {
             let now = self.world.members[member].clock.now(self.world.now).monotonic;
-            self.world.members.process_mut(member).connections.admission.heard(&peer, now);
+            self.world.members.process_mut(member).connections.admission.heard(&peer, message, now);
         }
     }
 }

@@ -37,7 +37,7 @@ impl Hosts<'_> {
         if self.check_again(to, from) {
             return;
         }
-        self.on_message_from(to, from);
+        self.on_message_from(to, from, Some(&envelope.message));
         // A leader may send an empty append at any time. It must not commit the entries that follow it.
         if let Message::Raft(RaftMessage::Append { previous, commit, round, ref entries }) = envelope.message
             && (self.world.outline.mix.rare_messages

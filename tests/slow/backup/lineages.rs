@@ -93,7 +93,14 @@ async fn a_copy_of_the_disk_does_not_stop_production_through_its_backup() -> Res
         copy.client = Client::new(&address.to_string());
         if is_recovered {
             let (data, keys) = (old.display().to_string(), copy.key_flag().context("the member has keys")?);
-            programs::run_quorate(&["recover", &data, "--yes", "--bump-revision=1000", &keys])?;
+            programs::run_quorate(&[
+                "recover",
+                &data,
+                "--yes",
+                "--accept=majority-alive",
+                "--bump-revision=1000",
+                &keys,
+            ])?;
         }
         copy.start().await?;
         // Production saves its next confirmation after the copy has begun.

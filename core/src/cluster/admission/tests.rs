@@ -79,17 +79,24 @@ fn clone_is_rejected_while_the_first_process_answers() {
     assert_eq!(check(&admission, &peer(2, 12), START), Err(AdmissionError::Displaced(MemberId(2))));
     assert_eq!(check(&admission, &peer(3, 10), START), Ok(()));
     assert_eq!(check(&admission, &peer(4, 11), START + SILENCE), Ok(()));
-    admission.heard(&peer(3, 10), START + SILENCE);
+    admission.heard(&peer(3, 10), None, START + SILENCE);
     assert_eq!(check(&admission, &peer(4, 11), START + SILENCE), dismissed(Dismissal::Cloned));
     admission.closed(&peer(3, 10), Channel::Control);
     assert_eq!(check(&admission, &peer(4, 11), START + SILENCE), Ok(()));
 }
 
 #[test]
-fn process_of_an_earlier_incarnation_is_rejected() {
+fn only_a_process_that_took_part_outdates_earlier_incarnations() {
+    use crate::consensus::RaftMessage::{PreVote, Vote};
     let mut admission = admission();
-    admission.opened(&peer(3, 10), Channel::Control, START);
-    admission.closed(&peer(3, 10), Channel::Control);
+    for (process, message) in
+        [(peer(3, 10), Vote { granted: true }), (peer(5, 12), PreVote { end: LogId::default() })]
+    {
+        admission.opened(&process, Channel::Control, START);
+        admission.heard(&process, Some(&Message::Raft(message)), START);
+        admission.closed(&process, Channel::Control);
+    }
+    assert_eq!(admission.check(&peer(4, 11), &[], &roster(true), START), Ok(()));
     for incarnation in [2, 3] {
         assert_eq!(
             admission.check(&peer(incarnation, 11), &[], &roster(true), START),

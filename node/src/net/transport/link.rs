@@ -134,7 +134,9 @@ impl<'a> Link<'a> {
             if is_doubted == Some(true) {
                 return Err(End::Closed);
             }
-            self.transport.admission().heard(self.peer, Clock.now().monotonic);
+            let message =
+                if let Frame::Message(envelope) = &received.body { Some(&envelope.message) } else { None };
+            self.transport.admission().heard(self.peer, message, Clock.now().monotonic);
             match received.body {
                 Frame::Message(envelope) => {
                     settings.traffic.appends_received.count(&envelope.message);

@@ -78,9 +78,9 @@ impl Accident {
         since
     }
 
-    /// With their newest disks, the same members must serve again.
-    async fn repair(self, stage: &Stage) -> Checked {
-        stage.stop(&ALL).await;
+    /// With their newest disks, the same members must serve again, after a restart of the `hosts`.
+    async fn repair(self, stage: &Stage, hosts: &[usize]) -> Checked {
+        stage.stop(hosts).await;
         for (at, volume) in self.newest {
             stage.mount(at, volume).await;
         }
@@ -153,7 +153,9 @@ pub(super) async fn of_one(stage: &Stage) -> Checked {
     {
         return Err((Checker::WentBack, about!([old], "{old} runs on an old copy, and nobody notices")));
     }
-    accident.repair(stage).await
+    // Members that keep running remember the process of the old copy.
+    let has_stopped = stage.look(old, |host| host.process.is_none()).await;
+    accident.repair(stage, if has_stopped { &ALL[old..=old] } else { &ALL }).await
 }
 
 /// The majority may write without the witness. When they meet, it must stop, and the witness must keep its data.
@@ -182,7 +184,7 @@ pub(super) async fn of_majority(stage: &Stage) -> Checked {
     if kept.is_none_or(|kept| !accident.keys.is_subset(&kept)) {
         return Err((Checker::LastCopy, about!([witness], "{witness} has given up the newest data")));
     }
-    accident.repair(stage).await
+    accident.repair(stage, &ALL).await
 }
 
 /// Only the backup knows. While it is unreachable, the cluster may pass its revision, and compact it.
@@ -206,5 +208,5 @@ pub(super) async fn of_all(stage: &Stage) -> Checked {
     }
     cut_off_buckets(stage, false).await;
     have_or_refuse(stage, &ALL, &accident.keys).await?;
-    accident.repair(stage).await
+    accident.repair(stage, &ALL).await
 }
