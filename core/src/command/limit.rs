@@ -5,14 +5,14 @@ macro_rules! limits {
         /// A limit that has rejected or delayed a request. Hosts count both by [`Self::name`].
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Limit {
-            $(#[doc = concat!("`", $text, "` in docs/guides/limits.md")] $name,)*
+            $(#[doc = concat!("`", $text, "` in docs/reference/limits.md")] $name,)*
         }
 
         impl Limit {
             /// All limits, in the order of their discriminants.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// The name for operators, which docs/guides/limits.md explains.
+            /// The name for operators, which docs/reference/limits.md explains.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {

@@ -124,27 +124,28 @@ fn readme_stays_short() {
     );
 }
 
-/// Each limit has a row in docs/testing/limits.md. Its last column names tests: a function in backticks, or the
-/// text of a claim in quotation marks.
+/// Operators search the page for the text of an error or of a log line. A comment at the end of a row names its tests.
 #[test]
-fn limits_name_code_and_tests_that_exist() {
-    let page = document("docs/reference/limits.md");
+fn limits_name_constants_errors_flags_and_tests_that_exist() {
+    let (page, flags) = (document("docs/reference/limits.md"), document("docs/reference/flags.md"));
     let code: String = files(".rs").into_iter().map(|file| file.text).collect();
+    let product: String = product().map(|file| file.text).collect();
     let words: BTreeSet<&str> =
         code.split(|letter: char| !letter.is_alphanumeric() && letter != '_').collect();
     let constants =
         spans(&page).filter(|name| name.chars().all(|letter| letter.is_uppercase() || letter == '_'));
     let mut wrong: Vec<&str> = constants.filter(|name| !words.contains(name)).collect();
-    let tested = document("docs/testing/limits.md");
+    wrong.extend(
+        spans(&page).filter(|span| span.starts_with("--") && !flags.contains(&format!("| `{span}` |"))),
+    );
     let tables = page.split("\n\n").filter(|table| table.starts_with("| what | limit |"));
-    let limits = tables.flat_map(str::lines).filter_map(|row| Some(row.split_once(" | ")?.0));
-    wrong.extend(limits.filter(|limit| !tested.contains(&format!("{limit} |"))));
-    for tests in prose(&tested).filter_map(|row| Some(row.rsplit_once(" | ")?.1)) {
-        wrong.extend(spans(tests).filter(|name| !words.contains(name)));
-        let claims = tests.split('"').skip(1).step_by(2);
-        wrong.extend(claims.filter(|claim| !code.contains(claim)));
+    for row in tables.flat_map(|table| table.lines().skip(2)) {
+        let (text, tests) = row.strip_suffix(" --> |").and_then(|row| row.split_once("<!-- ")).expect(row);
+        wrong.extend(tests.split(' ').filter(|name| *name != "untested" && !words.contains(name)));
+        let (_, effect) = text.rsplit_once(" | ").expect(row);
+        wrong.extend(spans(effect).filter(|span| span.contains(' ') && !product.contains(span)));
     }
-    assert_none(wrong, "these constants, tests or rows of docs/{reference,testing}/limits.md are missing");
+    assert_none(wrong, "docs/reference/limits.md names things that no longer exist");
 }
 
 /// The tables of real bugs name a mutant as `NAME`, and a test as `FILE FUNCTION`.
@@ -184,43 +185,10 @@ fn every_alert_has_a_section_in_the_guide() {
 /// Operators look up the label of `quorate_requests_refused_total` on this page.
 #[test]
 fn limits_that_count_rejections_are_documented() {
-    let page = document("docs/guides/limits.md");
+    let page = document("docs/reference/limits.md");
     let documented: BTreeSet<&str> = spans(&page).collect();
     let missing = Limit::ALL.iter().map(|limit| limit.name()).filter(|name| !documented.contains(name));
-    assert_none(missing, "add these limits to docs/guides/limits.md");
-}
-
-/// Operators search docs/guides/limits.md for the text of an error or of a log line. Each row begins with
-/// such a text. Each value on the page must also be in docs/reference/limits.md, which has the values of
-/// the code.
-#[test]
-fn errors_and_flags_in_the_guide_to_limits_exist() {
-    let page = document("docs/guides/limits.md");
-    let complete = document("docs/reference/limits.md");
-    let code: String = product().map(|file| file.text).collect();
-    let mut wrong = Vec::new();
-    for row in prose(&page).filter(|line| line.starts_with("| ")) {
-        let mut cells = row.split(" | ");
-        let error = cells.next().unwrap_or(row);
-        let limit = cells.next().unwrap_or(row);
-        wrong.extend(spans(error).filter(|text| !code.contains(text)).map(str::to_owned));
-        wrong.extend(values(limit).into_iter().filter(|value| !complete.contains(value.as_str())));
-    }
-    let flags = spans(&page).filter(|span| span.starts_with("--"));
-    let known = document("docs/reference/flags.md");
-    wrong.extend(flags.filter(|flag| !known.contains(&format!("| `{flag}` |"))).map(str::to_owned));
-    assert_none(wrong, "docs/guides/limits.md has texts, values or flags that no longer exist");
-}
-
-/// Finds numbers that have a unit, such as "16 KiB", and large numbers that have none.
-fn values(text: &str) -> Vec<String> {
-    let words = text.split_whitespace().map(|word| word.trim_end_matches([',', ';', '.']));
-    let with_unit = |(value, unit): (&str, &str)| match unit {
-        _ if !value.starts_with(char::is_numeric) => None,
-        "KiB" | "MiB" | "GiB" | "s" => Some(format!("{value} {unit}")),
-        _ => value.contains(',').then(|| value.to_owned()),
-    };
-    words.clone().zip(words.skip(1).chain([""])).filter_map(with_unit).collect()
+    assert_none(missing, "add these limits to docs/reference/limits.md");
 }
 
 /// The page is generated from a running member, which hides a metric with labels until its first event.

@@ -149,7 +149,8 @@ pub async fn run(client: &Client, options: &Options) -> Result<()> {
     reading.await??;
     let counts =
         restore.counts.iter().map(|(action, count)| format!("{count} {}", action.describe(options.write)));
-    print_line(format_args!("{keys} keys of {moment}: {}", Vec::from_iter(counts).join(", ")))?;
+    let noun = if keys == 1 { "key" } else { "keys" };
+    print_line(format_args!("{keys} {noun} of {moment}: {}", Vec::from_iter(counts).join(", ")))?;
     if restore.counts.contains_key(&Action::Keep) {
         print_line("to replace the keys with another value, too, add --overwrite")?;
     }
