@@ -1,4 +1,5 @@
 harm: A member that lags leads with the vote of an old copy, although it knows of a later commit.
+test: exploration
 changes:
   - file: core/src/consensus/election.rs
     after: match quorum::vote_result(self.shared.membership.current(), votes) { VoteResult::Won if

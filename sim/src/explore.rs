@@ -12,7 +12,7 @@ mod states;
 #[cfg(test)]
 mod tests;
 
-pub use self::mutants::find_mutants;
+pub use self::mutants::{find_mutants, finds_mutant};
 
 use self::host::Output;
 use self::scope::{Scope, bounds_of};

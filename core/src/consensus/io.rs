@@ -267,6 +267,8 @@ pub enum ToStateHalf {
     SyncNow(LogIndex),
     /// The disk space that new rows may take until the next such message. Further rows must stay in memory.
     RowRoom(u64),
+    /// New files of the WAL take this much of that space.
+    RowRoomTaken(u64),
     /// Whether the disk of this member has reached its reserve.
     SaveSpace(bool),
     /// Whether this member has any shortage, so that it gives up old states soon.

@@ -8,7 +8,7 @@
 //!   copy. If it has committed other entries since, it has forked, and takes no entry and no vote of the sender.
 
 use super::{
-    Consensus, ConsensusEffect, Envelope, Message, Payload, RaftMessage, leader::Leader, shared::Shared,
+    Consensus, ConsensusEffect, Envelope, Message, Payload, RaftMessage, Room, leader::Leader, shared::Shared,
 };
 use crate::history::{Chain, Mark, Receipts, Relation, compare};
 use crate::kv::mvcc::hash::RunningHash;
@@ -71,7 +71,10 @@ impl Shared {
 
     /// Adds changed receipts to the next write, at most once in a heartbeat interval.
     pub(super) fn record_receipts(&mut self) {
+        // A member that stays behind releases no log, so the receipts of the others would fill the rest of its disk.
+        let must_save = self.health.room <= Room::Low && !self.has_entry(self.witness.receipts.newest());
         if self.now >= self.witness.record_at
+            && !must_save
             && self.witness.receipts != *self.durability.planner().receipts()
         {
             self.witness.record_at = self.now + self.settings.heartbeat_interval;

@@ -155,6 +155,7 @@ impl Display for ToStateHalf {
             Self::ShowHistory => write!(f, "show the history"),
             Self::DropUnfinished => write!(f, "drop an unfinished snapshot"),
             Self::RowRoom(bytes) => write!(f, "room for {bytes} bytes of rows"),
+            Self::RowRoomTaken(bytes) => write!(f, "{bytes} bytes less room for rows"),
             Self::Digest { from, message } => write!(f, "from n{from}: {message}"),
         }
     }

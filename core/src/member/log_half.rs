@@ -561,7 +561,7 @@ impl LogHalf {
 
     fn on_effect(&mut self, now: Now, effect: ConsensusEffect, out: &mut Vec<LogEffect>) {
         match effect {
-            ConsensusEffect::Wal(work) => out.push(LogEffect::Wal(work)),
+            ConsensusEffect::Wal(work) => self.send_to_wal(work, out),
             ConsensusEffect::Send(envelope) => {
                 assert!(self.is_open, "{envelope} would leave before this incarnation is durable");
                 out.push(LogEffect::Send(envelope));

@@ -416,6 +416,7 @@ impl<R: StateReader> StateHalf<R> {
             ToStateHalf::RowRoom(bytes) => {
                 self.row_room = RowRoom::new(bytes, self.machine.unpersisted_bytes() - self.held.bytes)
             }
+            ToStateHalf::RowRoomTaken(bytes) => self.row_room.give_up(bytes),
             ToStateHalf::Digest { from, message } => self.on_digest(now.monotonic, from, message, out),
             message => self.on_snapshot_message(now, message, out),
         }

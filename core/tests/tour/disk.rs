@@ -92,7 +92,7 @@ fn a_full_follower_drops_large_puts_but_no_deletes() {
 #[test]
 fn rows_are_held_while_the_disk_is_exhausted() {
     let mut member = Member::following(MemberSettings::default());
-    for (free_mebibytes, room) in [(3, 0), (5, 1 << 20), (1_000, u64::MAX)] {
+    for (free_mebibytes, room) in [(3, 0), (5, 1 << 20), (3_000, u64::MAX)] {
         let effects = live(&mut member, 1, free_mebibytes);
         assert!(effects.contains(&LogEffect::State(ToStateHalf::RowRoom(room))), "{effects:?}");
     }

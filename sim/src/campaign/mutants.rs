@@ -83,6 +83,7 @@ pub fn find_all(mutants: &Mutants, names: &[String], arguments: &Arguments) -> R
             Some(test) if let Some(test) = test.strip_prefix("recipes::") => {
                 recipes_find(test, name, switch, arguments.seeds_max)?
             }
+            Some("exploration") => explore::finds_mutant(name)?,
             Some(test) => test_finds(test, name, switch)?,
             None => !runs.is_empty(),
         };

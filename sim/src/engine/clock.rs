@@ -57,6 +57,13 @@ impl MemberClock {
         self.drift_ppm = ppm;
     }
 
+    /// From `at` on, monotonic time continues where it was at `saved_at`. The wall clock stays right.
+    pub fn resume(&mut self, saved_at: Nanos, at: Nanos) {
+        let shown = self.monotonic(saved_at);
+        self.step_wall(((self.monotonic(at) - shown) / MILLISECOND).cast_signed());
+        (self.base, self.set_at) = (shown, at);
+    }
+
     pub fn drift_ppm(&self) -> i64 {
         self.drift_ppm
     }

@@ -29,25 +29,33 @@ const EXPECTED: &[(&str, &str, Checker)] = &[
 /// A scope above is invalid.
 pub fn find_mutants(plant: impl Fn(&str) -> Result<String, String>) -> Result<u8, String> {
     let mut code = CLEAN;
-    for (mutant, scope, expected) in EXPECTED {
+    for (mutant, ..) in EXPECTED {
         plant(mutant)?;
-        let mut search = Search::new(scope.parse()?);
-        match search.run() {
-            Err(Stop::Broken((checker, _))) if checker == *expected => {
-                let (steps, states) = (search.path().len(), search.count());
-                println!("--explore {scope}: {checker} finds {mutant}, {steps} steps, {states} states");
-            }
-            result => {
-                let instead = match result {
-                    Err(Stop::Broken((checker, text))) => format!("{checker} finds: {text}"),
-                    Err(stop) => format!("the search stops: {}", words::variant(stop)),
-                    Ok(_) => "no check fails".into(),
-                };
-                println!("--explore {scope}: {expected} does not find {mutant}; {instead}");
-                code = VIOLATION;
-            }
+        if !finds_mutant(mutant)? {
+            code = VIOLATION;
         }
     }
-
     Ok(code)
+}
+
+/// Searches the scope of a mutant that is planted, and prints the result.
+///
+/// # Errors
+/// It has no valid scope above.
+pub fn finds_mutant(mutant: &str) -> Result<bool, String> {
+    let row = EXPECTED.iter().find(|(name, ..)| *name == mutant);
+    let (_, scope, expected) = row.ok_or_else(|| format!("{mutant} has no scope to explore"))?;
+    let mut search = Search::new(scope.parse()?);
+    let instead = match search.run() {
+        Err(Stop::Broken((checker, _))) if checker == *expected => {
+            let (steps, states) = (search.path().len(), search.count());
+            println!("--explore {scope}: {checker} finds {mutant}, {steps} steps, {states} states");
+            return Ok(true);
+        }
+        Err(Stop::Broken((checker, text))) => format!("{checker} finds: {text}"),
+        Err(stop) => format!("the search stops: {}", words::variant(stop)),
+        Ok(_) => "no check fails".into(),
+    };
+    println!("--explore {scope}: {expected} does not find {mutant}; {instead}");
+    Ok(false)
 }

@@ -91,7 +91,7 @@ pub struct Member {
     pub starting: Option<Box<(Start, Question)>>,
     /// Each new process gets a twin, and one such twin is kept as a snapshot. See [`crate::member::memory`].
     pub starts_twins: bool,
-    pub memory: Option<Box<Process>>,
+    pub memory: Option<(Box<Process>, Nanos)>,
     pub rng: Rng,
     pub disk_rng: Rng,
     pub store_rng: Rng,

@@ -200,6 +200,9 @@ impl Hosts<'_> {
                 let each = self.world.parameters.apply_cost + self.world.outline.machines.apply(member);
                 cost += each * entries.len() as u64;
             }
+            if matches!(input, StateInput::Log(ToStateHalf::SendSnapshot { .. })) {
+                self.end_if_dispute_blocks_snapshot(member);
+            }
             self.step_state(member, begun, Some(input), &mut out);
         }
         if self.world.members.process(member).state.deadline() <= now.monotonic {
@@ -379,6 +382,20 @@ impl Hosts<'_> {
                     Some("no quorum agrees on a digest, so the cluster waits for an operator");
             }
             DigestEvent::Diverged(_) => {}
+        }
+    }
+
+    /// If the voters that could decide a dispute need a snapshot first, it ends only with the alarm, minutes later.
+    fn end_if_dispute_blocks_snapshot(&mut self, leader: usize) {
+        let members = &self.world.members;
+        let process = members.process(leader);
+        let is_disputed = !process.state.is_undisputed() && process.view.check_not_diverged().is_ok();
+        let is_unnoticed =
+            |at: usize| members[at].diverged && members.process(at).view.check_not_diverged().is_ok();
+        if self.world.phase != Phase::Chaos && is_disputed && members.alive().any(is_unnoticed) {
+            self.world.done = true;
+            self.world.early_end =
+                Some("the voters that could decide a dispute need a snapshot, which nobody may send");
         }
     }
 

@@ -116,7 +116,11 @@ impl Hosts<'_> {
             self.kill(member, None);
             return self.world.lose(member, reason);
         }
-        if reason == AdmissionError::Wiped(self.world.members[member].id).to_string() {
+        let host = &self.world.members[member];
+        // Peers that have lost their states admit a wiped member, but their receipts still end it.
+        if reason == AdmissionError::Wiped(host.id).to_string()
+            || (host.wiped && host.marks.outdated.is_some())
+        {
             self.world.fault_counters.mattered(FaultClass::Wipe);
             self.kill(member, None);
             return self.world.lose(member, reason);

@@ -6,10 +6,11 @@ use crate::command::{
 };
 use crate::consensus::{
     ConsensusInput, DiskShortage, Entry, Envelope, Message, Payload, RaftMessage, ShortageKind,
-    SnapshotMessage,
+    SnapshotMessage, WalWork,
 };
 use crate::member::disk::DiskSpace;
 use crate::member::io::{LogEffect, MemberEvent, ToStateHalf};
+use crate::storage::WalOp;
 use crate::types::Now;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -55,6 +56,20 @@ impl LogHalf {
         }
         self.change_disk_alarm(now, out);
         self.seek_room(now, out);
+    }
+
+    /// A segment takes its whole length at once. So until the next measurement, rows must not count on that space.
+    pub(super) fn send_to_wal(&self, work: WalWork, out: &mut Vec<LogEffect>) {
+        if self.limits_rows {
+            let created = |op: &WalOp| if let WalOp::Create { length, .. } = op { *length } else { 0 };
+            let bytes = match &work {
+                WalWork::Prepare { length, .. } => *length,
+                WalWork::Write { ops, .. } => ops.iter().map(created).sum(),
+                _ => 0,
+            };
+            out.extend((bytes > 0).then_some(LogEffect::State(ToStateHalf::RowRoomTaken(bytes))));
+        }
+        out.push(LogEffect::Wal(work));
     }
 
     /// Takes the steps that end a shortage after an operator has deleted keys and compacted.

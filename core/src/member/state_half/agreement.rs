@@ -158,7 +158,8 @@ impl<R: StateReader> StateHalf<R> {
     }
 
     /// Whether this member's state may be sent to others.
-    pub(super) fn is_undisputed(&self) -> bool {
+    #[must_use]
+    pub fn is_undisputed(&self) -> bool {
         !self.machine.is_diverged() && self.disputed().is_none()
     }
 

@@ -76,6 +76,7 @@ impl<R: StateReader> StateHalf<R> {
             | ToStateHalf::SyncThrough(_)
             | ToStateHalf::SyncNow(_)
             | ToStateHalf::RowRoom(_)
+            | ToStateHalf::RowRoomTaken(_)
             | ToStateHalf::SaveSpace(_)
             | ToStateHalf::Short(_)
             | ToStateHalf::Digest { .. } => {

@@ -30,6 +30,11 @@ impl RowRoom {
         self.later_bytes += bytes as u64;
     }
 
+    /// Counts a file that the measurement does not include. It has no second copy.
+    pub const fn give_up(&mut self, file_bytes: u64) {
+        self.later_bytes += file_bytes / COPIES;
+    }
+
     /// Whether the disk has room for some rows, but not for this batch, even without other writes.
     pub fn is_too_large(&self, bytes: usize) -> bool {
         self.measured_bytes > 0 && !Self::new(self.measured_bytes, 0).fits(bytes)

@@ -4,8 +4,8 @@ use super::event::LogStep;
 use crate::checks::ensure::ensure;
 use crate::recording::words;
 use quorate_core::consensus::{Entry, Settings};
-use quorate_core::member::LogHalf;
-use quorate_core::types::{LogIndex, Monotonic};
+use quorate_core::member::{LogHalf, LogInput};
+use quorate_core::types::{LocalRequestId, LogIndex, Monotonic};
 use std::time::Duration;
 
 /// Even an idle member proposes compactions, so a queue need not be empty at the very end. This time is longer
@@ -17,13 +17,19 @@ pub(super) struct Backlog {
     /// When each count of [`LogHalf::backlog`] was last zero.
     empty_at: Vec<Monotonic>,
     now: Monotonic,
+    /// Cancelled requests with their latest deadline. If the forward of such a write is lost, it counts until then.
+    cancelled: Vec<(LocalRequestId, Monotonic)>,
 }
 
 impl Backlog {
     pub fn on_step(&mut self, step: &LogStep) {
+        if let Some(LogInput::Cancel(local_id)) = step.input {
+            self.cancelled.push((*local_id, step.now + step.settings.request_timeout));
+        }
         if step.input.is_some() {
             return;
         }
+        self.cancelled.retain(|(_, deadline)| step.now <= *deadline);
         step.log.check_flushed(step.now);
         let counts = step.log.backlog();
         self.now = step.now;
@@ -34,10 +40,12 @@ impl Backlog {
     }
 
     pub fn on_end(&self, log: &LogHalf, raft: &Settings) -> Result<(), String> {
+        let is_cancelled = |local_id| self.cancelled.iter().any(|(cancelled, _)| *cancelled == local_id);
+        let excused = log.consensus().waited_for_after(0).filter(|(_, id)| is_cancelled(*id)).count();
         for (at, (name, count)) in self.empty_at.iter().zip(log.backlog()) {
             let busy = self.now.since(*at);
             ensure!(
-                busy <= BUSY_MAX,
+                busy <= BUSY_MAX || count <= excused,
                 "is idle, but counts {count} {name}, and has had some for {}",
                 words::duration(busy)
             );

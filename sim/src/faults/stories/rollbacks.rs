@@ -42,10 +42,24 @@ impl Accident {
         stage.change(hosts, move |host| host.starts_twins = has_memory).await;
         stage.start(hosts).await;
         stage.serve(&ALL).await?;
+        // The restarts have moved the lead away, but only a leader that resumes can keep its term.
+        for other in ALL.into_iter().filter(|at| has_memory && !hosts.contains(at)) {
+            if stage.look(other, Member::leads).await && stage.chance(700).await {
+                stage.stop(&[other]).await;
+                stage.serve(hosts).await?;
+                stage.start(&[other]).await;
+                stage.serve(&ALL).await?;
+            }
+        }
         let mut snapshots = Vec::new();
         for together in hosts.chunks(if is_at_once { hosts.len() } else { 1 }) {
             stage.pass_below(WITNESS_TICKS).await;
             snapshots.extend(take_snapshots(stage, together, has_memory).await?);
+        }
+        // A later copy may have applied a key without recording its commit. The earlier ones may overrule that entry.
+        let common = snapshots.iter().map(|(_, copy)| copy.keys.clone()).reduce(|all, keys| &all & &keys);
+        for (_, copy) in &mut snapshots {
+            copy.keys = common.clone().unwrap_or_default();
         }
         Ok(Self { snapshots, has_memory, keys: Keys::new(), newest: Vec::new() })
     }
@@ -107,7 +121,8 @@ async fn take_snapshots(stage: &Stage, hosts: &[usize], has_memory: bool) -> Che
                     about!([at], "{at} is copied{}", if has_memory { " with its memory" } else { "" })
                 });
                 if has_memory {
-                    scene.change(at, Member::save_memory);
+                    let now = scene.now;
+                    scene.change(at, move |host| host.save_memory(now));
                 }
             }
             Some(hosts.into_iter().map(|at| (at, members[at].volume())).collect())
@@ -168,7 +183,12 @@ pub(super) async fn of_majority(stage: &Stage) -> Checked {
         stage.stop(&[witness]).await;
     }
     let since = accident.roll_back(stage).await;
-    if is_away {
+    if is_away && !outgrows && stage.chance(500).await {
+        // The log regains its length before the leader misses the witness, so only the commands differ.
+        stage.with(move |scene| (0..LONG_PUTS).for_each(|_| put(scene, first))).await;
+        stage.pass(WITNESS_TICKS / 3).await;
+        stage.start(&[witness]).await;
+    } else if is_away {
         // Of two snapshots from different moments, the later one may be a witness against the earlier one.
         stage.pass(NOTICE_TICKS).await;
         let writes = move |scene: &mut Scene| {

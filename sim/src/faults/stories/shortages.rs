@@ -114,7 +114,7 @@ impl Story<'_> {
         stage.with(note_states).await;
         let returns_early = stage.chance(600).await;
         if let Some(at) = down.take_if(|_| returns_early) {
-            self.bring_back(at).await?;
+            self.bring_back(at, load).await?;
         }
         self.follow_advice(load).await?;
         if let Some(at) = down {
@@ -132,12 +132,14 @@ impl Story<'_> {
         self.stage.with(begin).await;
     }
 
-    /// Starts a member while the cluster is full. On equal machines, the alarm has come early enough for it to return.
-    async fn bring_back(&self, at: usize) -> Checked {
+    /// Starts a member while the cluster is full. On equal machines, the alarm has come early enough for it to return,
+    /// unless one txn has written a large part of a disk.
+    async fn bring_back(&self, at: usize, load: Load) -> Checked {
         self.stage.start(&[at]).await;
-        if self.stage.chance(300).await {
+        // The rows of the index do not shrink with the machines. With long keys, one exceeds the rest of a disk.
+        if self.scarce == Scarce::Disk && self.stage.chance(400).await {
             self.disturb_transfer(at).await;
-        } else if self.smaller == Some(at) {
+        } else if self.smaller == Some(at) || matches!(load, Load::Rewrites(_)) {
             self.stage.pass(300).await;
         } else {
             self.catch_up(at).await?;

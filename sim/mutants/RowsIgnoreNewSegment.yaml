@@ -1,0 +1,5 @@
+harm: Rows count on disk space that a new segment of the WAL has just taken.
+changes:
+  - file: core/src/member/state_half.rs
+    old: self.row_room.give_up(bytes)
+    new: self.row_room.give_up(0)
