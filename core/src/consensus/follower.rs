@@ -62,6 +62,9 @@ impl Shared {
         if !self.has_entry(previous) {
             return self.reject_append(from, previous.id(), round, out);
         }
+        if self.replaces_witnessed(previous, &entries) {
+            return;
+        }
         let matched = LogIndex(previous.index.0 + entries.len() as u64);
         let is_empty = entries.is_empty();
         if !self.merge_entries(previous, entries) {
@@ -82,6 +85,14 @@ impl Shared {
     fn reject_append(&mut self, from: MemberId, previous: LogId, round: u64, out: &mut Vec<ConsensusEffect>) {
         let hint = self.hint(previous);
         self.send_after_hard_state(from, RaftMessage::AppendRejected { previous, hint, round }, out);
+    }
+
+    /// Whether a leader with old memory has used the id of the newest known commit again. Votes compare only ids, so with
+    /// that entry, this member could be elected in place of one that has the real entry.
+    fn replaces_witnessed(&self, previous: Mark, entries: &[Entry]) -> bool {
+        let witnessed = self.witness.receipts.newest();
+        let position = entries.iter().position(|entry| entry.id == witnessed.id());
+        position.is_some_and(|at| marks(previous, entries).nth(at) != Some(witnessed))
     }
 
     /// Appends the entries that this log lacks, in place of any that conflict with them. Returns `false` if

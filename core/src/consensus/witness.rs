@@ -178,10 +178,21 @@ impl Consensus {
         let own = match &envelope.message {
             Message::Receipt(receipt) => [Some(*receipt), None],
             Message::Raft(RaftMessage::Heartbeat { commit, receipts, .. }) => {
+                // That of a read round has no receipts, and may be the first message after old memory has resumed.
+                if shared.leader != Some(peer) && *receipts == Receipts::default() {
+                    shared.send_receipt(peer, out);
+                }
                 [Some(*commit), Some(receipts.of(shared.member()))]
             }
             // The end of a log cannot show that it has forked. The receipt leaves before the vote.
             Message::Raft(RaftMessage::PreVote { .. } | RaftMessage::RequestVote { .. }) => {
+                shared.send_receipt(peer, out);
+                [None; 2]
+            }
+            // A leader that has resumed with old memory would commit by the answer, so the receipt leaves first.
+            Message::Raft(RaftMessage::Append { commit, .. })
+                if *commit < shared.witness.receipts.of(peer).index =>
+            {
                 shared.send_receipt(peer, out);
                 [None; 2]
             }

@@ -10,6 +10,9 @@ const FOLDERS: [&str; 8] = [".cargo/", ".ci/", "core/", "docs/", "node/", "sim/"
 /// A README is read to its end only if it is short.
 const README_LINES_MAX: usize = 120;
 
+/// On the page of limits, these are no flags of a member: the mark of all flags, and one of a client command.
+const OTHER_FLAGS: [&str; 2] = ["--", "--state"];
+
 /// Lines outside of code blocks.
 fn prose(text: &str) -> impl Iterator<Item = &str> {
     let mut in_code = false;
@@ -135,9 +138,9 @@ fn limits_name_constants_errors_flags_and_tests_that_exist() {
     let constants =
         spans(&page).filter(|name| name.chars().all(|letter| letter.is_uppercase() || letter == '_'));
     let mut wrong: Vec<&str> = constants.filter(|name| !words.contains(name)).collect();
-    wrong.extend(
-        spans(&page).filter(|span| span.starts_with("--") && !flags.contains(&format!("| `{span}` |"))),
-    );
+    wrong.extend(spans(&page).filter(|span| {
+        span.starts_with("--") && !OTHER_FLAGS.contains(span) && !flags.contains(&format!("| `{span}` |"))
+    }));
     let tables = page.split("\n\n").filter(|table| table.starts_with("| what | limit |"));
     for row in tables.flat_map(|table| table.lines().skip(2)) {
         let (text, tests) = row.strip_suffix(" --> |").and_then(|row| row.split_once("<!-- ")).expect(row);

@@ -17,7 +17,7 @@ const EXPECTED: &[(&str, &str, Checker)] = &[
     ("AckBeforeDurable", "n1=1,slow-syncs=1", CommittedIsDurable),
     ("CountOwnBeforeDurable", "n1=1,slow-syncs=2", CommittedIsDurable),
     ("SkipPreviousTerm", "elected,n2=1,writes=1,heartbeats=1", CommittedIsDurable),
-    ("ElectDespiteReceipt", "old-disks", LeaderCompleteness),
+    ("ElectDespiteReceipt", "elected,witnessed,n2=2,n3=1,rollbacks=1", LeaderCompleteness),
     ("LeadDespiteReceipt", "old-disks", LeaderCompleteness),
     ("ReceiptBeforeCommit", "elected,n2=1,writes=1,heartbeats=1", CommittedIsDurable),
     ("TruncateMatchingEntries", "elected,writes=2", CommittedIsDurable),

@@ -1,12 +1,10 @@
-//! The memory and the disk of a small machine. A KiB here stands for a MiB of a real machine.
+//! The memory and the disk of a small machine, see [`crate::setting::outline::SCALE`].
 
 use crate::member::host::Member;
 use crate::recording::words;
 use quorate_core::kv::mvcc::CleaningLimits;
 use quorate_core::machine::MachineLimits;
 use quorate_core::member::{FileSystem, MemberSettings, SnapshotLimits, SyncLimits};
-
-pub(crate) const SCALE: u64 = 1 << 10;
 
 #[derive(Clone, Copy, Debug, derive_more::Display)]
 #[display("{index_bytes} bytes for its index, {disk_bytes} of disk, quota {}", words::or_none(*quota_bytes))]

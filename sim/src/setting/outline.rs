@@ -5,6 +5,9 @@ use crate::setting::machines::Machines;
 use crate::setting::mix::Mix;
 use std::collections::BTreeSet;
 
+/// On small machines, a KiB stands for a MiB of a real machine.
+pub(crate) const SCALE: u64 = 1 << 10;
+
 /// The facts about a schedule that members, clients and checks need. They do not know its faults.
 #[derive(Clone, Debug)]
 pub struct Outline {

@@ -2,9 +2,8 @@
 
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
-use crate::member::hardware::SCALE;
 use crate::setting::mix::WorkloadShape;
-use crate::setting::outline::{Outline, Stories};
+use crate::setting::outline::{Outline, SCALE, Stories};
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::consensus::Limits;
 use quorate_core::kv::lease::LeaseLimits;

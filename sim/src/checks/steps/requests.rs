@@ -4,6 +4,7 @@ use super::event::LogStep;
 use crate::checks::ensure::ensure;
 use crate::recording::words;
 use quorate_core::command::RequestError;
+use quorate_core::consensus::{Envelope, Message, RaftMessage, Room};
 use quorate_core::member::{Body, LocalRequestId, LogEffect, LogInput, MemberReply, ToLogHalf, ToStateHalf};
 use quorate_core::types::{MemberId, Monotonic, Term};
 use std::collections::BTreeMap;
@@ -18,6 +19,8 @@ pub(super) struct Requests {
     stored_bytes: u64,
     /// The free space of a disk may be a reason for a rejection.
     knows_disk: bool,
+    /// A peer has reported a low disk. Beside a silent voter, that leaves no quorum with room.
+    knows_low_peer: bool,
 }
 
 #[derive(Debug)]
@@ -35,7 +38,7 @@ struct Waiting {
 
 impl Requests {
     pub fn new(stored_bytes: u64) -> Self {
-        Self { waiting: BTreeMap::new(), stored_bytes, knows_disk: false }
+        Self { waiting: BTreeMap::new(), stored_bytes, knows_disk: false, knows_low_peer: false }
     }
 
     pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
@@ -111,6 +114,9 @@ impl Requests {
                 self.stored_bytes = size.stored_bytes;
                 self.knows_disk |= alarms.disk.is_some();
             }
+            Some(LogInput::Peer(Envelope { message: Message::Raft(RaftMessage::Fitness(of)), .. })) => {
+                self.knows_low_peer |= of.room <= Room::Low
+            }
             Some(LogInput::Disk(space)) => {
                 self.knows_disk |= space.state.free_bytes < space.state.least_reserve()
             }
@@ -141,7 +147,7 @@ impl Requests {
             Err(RequestError::NoSpace) => {
                 let needed = self.stored_bytes + request.growth_bytes;
                 let exceeds = step.settings.quota_bytes.is_some_and(|quota| needed > quota);
-                request.growth_bytes > 0 && (exceeds || self.knows_disk)
+                request.growth_bytes > 0 && (exceeds || self.knows_disk || self.knows_low_peer)
             }
             _ => true,
         }

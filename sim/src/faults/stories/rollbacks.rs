@@ -159,6 +159,10 @@ pub(super) async fn of_one(stage: &Stage) -> Checked {
     }
     let since = accident.roll_back(stage).await;
     stage.change(&[witness], |host| host.faults.illness = None).await;
+    // A leader that has resumed can refill the log of the witness in one append.
+    if accident.has_memory && stage.chance(500).await {
+        stage.with(move |scene| (0..LONG_PUTS).for_each(|_| put(scene, old))).await;
+    }
     if restarts {
         stage.start(&[witness]).await;
     }

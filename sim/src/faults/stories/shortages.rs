@@ -9,9 +9,10 @@ use super::writers::{LEASE, Load, Writers, delete_all};
 use crate::engine::checker::Checker;
 use crate::engine::text::about;
 use crate::faults::scene::Scene;
-use crate::member::hardware::{Hardware, SCALE};
+use crate::member::hardware::Hardware;
 use crate::member::host::Process;
 use crate::recording::words;
+use crate::setting::outline::SCALE;
 use quorate_core::command::{AlarmChange, AlarmKind, Command, Compact, LeaseGrant, LeaseRevoke};
 use quorate_core::consensus::ShortageKind;
 
