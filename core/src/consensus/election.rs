@@ -218,10 +218,15 @@ impl Consensus {
             }
             _ => return,
         };
-        let asked = shared.other_voters().into_iter().filter(|to| votes.get(to) != Some(&true));
-        out.extend(asked.map(|to| {
-            ConsensusEffect::Send(Envelope { from: member, to, term, message: message.clone().into() })
-        }));
+        for to in shared.other_voters().into_iter().filter(|to| votes.get(to) != Some(&true)) {
+            shared.send_receipt(to, out);
+            out.push(ConsensusEffect::Send(Envelope {
+                from: member,
+                to,
+                term,
+                message: message.clone().into(),
+            }));
+        }
     }
 
     pub(super) fn on_peer_closed(&mut self, peer: MemberId, out: &mut Vec<ConsensusEffect>) {
@@ -254,10 +259,10 @@ impl Consensus {
             return shared.forget_leader(out);
         }
         shared.campaign_term = shared.term.next();
-        shared.send_receipts(out);
         if !shared.settings.pre_vote {
             return self.become_candidate(false, out);
         }
+        shared.send_receipts(out);
         shared.forget_leader(out);
         self.state = State::PreCandidate(BTreeMap::from([(member, true)]));
         self.ask_again(out);
@@ -294,6 +299,7 @@ impl Consensus {
         }
         shared.ask_again_at = shared.now + shared.settings.heartbeat_interval;
         let end = shared.log.last();
+        shared.send_receipts(out);
         // A vote request contains this member's own vote, so it waits for the disk.
         for to in shared.other_voters() {
             let envelope = shared.envelope(to, RaftMessage::RequestVote { end, transfer });

@@ -96,13 +96,13 @@ impl Shared {
         compare(&end, &self.witness.receipts.newest()).covers()
     }
 
-    /// At the start of a campaign. Without a leader, nothing else would tell an old copy before it votes.
+    /// Before each request of a campaign. Without a leader, nothing else would tell an old copy before it votes.
     pub(super) fn send_receipts(&self, out: &mut Vec<ConsensusEffect>) {
         let members = self.configuration().members().into_iter();
         members.filter(|member| *member != self.member()).for_each(|member| self.send_receipt(member, out));
     }
 
-    fn send_receipt(&self, to: MemberId, out: &mut Vec<ConsensusEffect>) {
+    pub(super) fn send_receipt(&self, to: MemberId, out: &mut Vec<ConsensusEffect>) {
         let receipt = self.witness.receipts.of(to);
         if receipt != Mark::default() {
             self.send(to, Message::Receipt(receipt), out);
