@@ -31,10 +31,14 @@ fn a_leader_with_a_stalled_disk_transfers_leadership() {
     272ms n1 → n3 Heartbeat@2 commit=6 round=0
             n3 → n1 HeartbeatReply@2 round=0
     272ms n1 → n2 TimeoutNow@2
+            n2 → n1 Receipt@3 2/4
+            n2 → n3 Receipt@3 2/6
             became candidate@3
             write 8
     273ms n2 → n1 HeartbeatReply@2 round=0
     273ms n3 → n1 HeartbeatReply@2 round=0
+    273ms n2 → n1 Receipt@3 2/4
+    273ms n2 → n3 Receipt@3 2/6
     275ms n2 durable 8
             n2 → n1 RequestVote@3 end=2/6 transfer
             n2 → n3 RequestVote@3 end=2/6 transfer

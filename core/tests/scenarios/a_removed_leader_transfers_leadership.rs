@@ -72,8 +72,10 @@ fn a_removed_leader_transfers_leadership() {
       180ms n1 → n3 Append@2 after=2/5 [] commit=5 round=0
               committed [2/5:configuration:n1#1]
       180ms n1 → n3 TimeoutNow@2
+              n3 → n2 Receipt@3 2/4
               became candidate@3
               write 6
+      181ms n3 → n2 Receipt@3 2/4
       183ms n3 durable 6
               n3 → n2 RequestVote@3 end=2/5 transfer
       184ms n3 → n2 RequestVote@3 end=2/5 transfer

@@ -98,6 +98,8 @@ pub(super) fn mislay(scene: &mut Scene, member: usize, directory: Directory) {
         Directory::Log if host.store.is_empty() => return,
         Directory::Log => return scene.change(member, move_log_away),
         Directory::BadLogCopy => return scene.change(member, copy_log_badly),
+        // The last member of a cluster would wait for a state for ever, if its log no longer says that it is alone.
+        _ if scene.members.current().len() == 1 => return,
         Directory::State => SimStore::default(),
         Directory::EarlierState => scene.script::<EarlierStates>().0.remove(&member).unwrap_or_default(),
         Directory::OtherState => {

@@ -1,7 +1,7 @@
 //! Follows a bit that has flipped in memory from member to member.
 
 use crate::engine::clock::Nanos;
-use crate::member::members::Members;
+use crate::member::members::{Members, index_of};
 use quorate_core::member::SnapshotEvent;
 use quorate_core::types::LogId;
 use std::collections::BTreeSet;
@@ -51,7 +51,12 @@ impl Members {
                 self.damage.involved.insert(member);
             }
             // A restart can complete the installation without another event.
-            SnapshotEvent::Receiving { last, .. } if self.damage.damaged_snapshots.contains(last) => {
+            // A sender replaces an outdated snapshot without an event, too.
+            SnapshotEvent::Receiving { last, from, .. }
+                if self.damage.damaged_snapshots.contains(last)
+                    || self.damage.any && !self.is_comparable(index_of(*from)) =>
+            {
+                self.damage.damaged_snapshots.insert(*last);
                 self.damage.receivers.insert(member);
                 self.damage.involved.insert(member);
             }

@@ -41,7 +41,11 @@ impl Backlog {
 
     pub fn on_end(&self, log: &LogHalf, raft: &Settings) -> Result<(), String> {
         let is_cancelled = |local_id| self.cancelled.iter().any(|(cancelled, _)| *cancelled == local_id);
-        let excused = log.consensus().waited_for_after(0).filter(|(_, id)| is_cancelled(*id)).count();
+        // On slow disks, automatic compactions can overlap for ever. Their entries are then still on their way.
+        let unapplied =
+            log.consensus().last().index.0.saturating_sub(log.consensus().status().applied.0) as usize;
+        let excused =
+            unapplied + log.consensus().waited_for_after(0).filter(|(_, id)| is_cancelled(*id)).count();
         for (at, (name, count)) in self.empty_at.iter().zip(log.backlog()) {
             let busy = self.now.since(*at);
             ensure!(
