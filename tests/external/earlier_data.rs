@@ -163,7 +163,7 @@ async fn this_release_keeps_the_quotas_of_the_first_release_that_has_them() -> R
         }
         member.start().await?;
         let ann = member.client.login("ann", "ann").await?;
-        assert_contains(ann.set("a/2", "").await.expect_err(source).message(), &["\"a/\" allows 1 keys"]);
+        assert_contains(ann.set("a/2", "").await.expect_err(source).message(), &["\"a/\" allows 1 key;"]);
         // A restore forgets who holds a lease.
         assert_eq!(ann.grant(0, 60).await.is_err(), source == "data", "{source}");
     }

@@ -89,10 +89,12 @@ impl fmt::Display for Exceeded {
         write!(f, "the quota of the prefix \"{}\" allows ", self.prefix.escape_ascii())?;
         match self.limit {
             ExceededLimit::Bytes(bytes) => write!(f, "{bytes} bytes; delete keys"),
+            ExceededLimit::Keys(1) => write!(f, "1 key; delete it"),
             ExceededLimit::Keys(keys) => write!(f, "{keys} keys; delete keys"),
             ExceededLimit::Written(Rate { bytes, period_s }) => {
                 write!(f, "{bytes} written bytes in {period_s} s; write less")
             }
+            ExceededLimit::Leases(1) => write!(f, "1 lease for each user; revoke yours"),
             ExceededLimit::Leases(leases) => write!(f, "{leases} leases for each user; revoke leases"),
         }?;
         write!(f, ", or ask root for a higher quota")

@@ -9,6 +9,7 @@ use crate::member::host::{Carries, DiskWrite, Illness};
 use crate::member::hosts::Hosts;
 use crate::member::timer::Job;
 use crate::setting::phase::Phase;
+use quorate_core::command::AlarmKind;
 use quorate_core::member::{DISK_INTERVAL, DiskSpace, FileSystem, LogInput, WalDone, WalWork};
 use quorate_core::storage::WalOp;
 use quorate_core::types::{SegmentId, WriteNumber};
@@ -142,11 +143,14 @@ impl Hosts<'_> {
             .send_to_log_half(member, LogInput::Wal(WalDone::Failed("the simulated disk failed".into())));
     }
 
-    /// A member measures its disk only once the disk is low, or an [`Illness::FullDisk`] has begun.
+    /// A member measures its disk only once the disk is low, an [`Illness::FullDisk`] has begun, or it may have to
+    /// clear the alarm of another disk.
     pub fn measure_disk(&mut self, member: usize) {
         let host = &mut self.world.members[member];
         let is_full = host.faults.illness == Some(Illness::FullDisk);
-        host.measures_disk |= is_full || host.has_low_disk;
+        let mut alarms = host.process.iter().flat_map(|process| process.view.alarms());
+        let has_alarm = alarms.any(|alarm| alarm.kind == AlarmKind::DiskFull);
+        host.measures_disk |= is_full || host.has_low_disk || has_alarm;
         if host.measures_disk {
             let roomy = if host.has_low_disk { LOW } else { FileSystem::UNLIMITED };
             let disk = if is_full { FULL } else { roomy };

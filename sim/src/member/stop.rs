@@ -100,8 +100,10 @@ impl Hosts<'_> {
             return;
         }
         self.known_peers(member).into_iter().for_each(|peer| self.dial(member, peer, Channel::Control));
-        // All members that the process knows have moved or left, so the operator must stop it.
+        // All members that the process knows have moved or left, so the operator must stop it. Before its
+        // log is open, it has had no chance to ask anyone.
         if self.world.phase != Phase::Chaos
+            && self.world.members.process(member).log.is_open()
             && !self.world.members.alive().any(|other| self.world.members.knows_address(member, other))
         {
             self.world.fault_counters.reached(Situation::RemovedMemberKnowsNobody);
