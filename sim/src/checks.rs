@@ -2,6 +2,7 @@
 //!
 //! A new check is a file with a type that implements [`Check`], and a line in [`all`].
 
+pub mod alarms;
 pub mod auth;
 pub mod capacity;
 pub mod check;

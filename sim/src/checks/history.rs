@@ -1,5 +1,6 @@
 //! Checks the history of a run against the order of the committed log.
 
+use crate::checks::alarms::Alarms;
 use crate::checks::invariants::Invariants;
 use crate::checks::v2;
 use crate::clients::v2::is_op;
@@ -7,7 +8,7 @@ use crate::engine::checker::Checker;
 use crate::engine::text::{Text, about};
 use quorate_checker::history::{OpId, Record, Store};
 use quorate_checker::{Entry, Failure, Property, Step, Violation, Witness, check, search};
-use quorate_core::command::{AlarmChange, AlarmKind, Command, decode_command};
+use quorate_core::command::{AlarmKind, Command, decode_command};
 use quorate_core::types::{LogIndex, RequestId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,7 @@ pub fn witness(
     denied: &BTreeSet<LogIndex>,
 ) -> Witness {
     let mut entries = Vec::new();
-    let mut no_space = BTreeMap::new();
+    let mut alarms = Alarms::default();
     // The last entry that revoked or expired each lease.
     let mut ended = BTreeMap::new();
     for (index, request, command) in logs.committed_commands() {
@@ -49,9 +50,9 @@ pub fn witness(
             ended.insert(revoke.lease, LogIndex(index));
         }
         let step = match (op, command) {
-            (_, Ok(Command::Alarm(AlarmChange { alarm, active }))) if alarm.kind == AlarmKind::NoSpace => {
-                no_space.insert(alarm.member, active);
-                Step::NoSpace(no_space.values().any(|active| *active))
+            (_, Ok(Command::Alarm(change))) if change.alarm.kind.public() == AlarmKind::NoSpace => {
+                alarms.apply(change);
+                Step::NoSpace(alarms.is_raised(AlarmKind::NoSpace))
             }
             // The requests of operators are not in the history.
             (

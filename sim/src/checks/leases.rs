@@ -1,5 +1,6 @@
 //! Checks leases: passes committed entries and the responses to clients to the checker's model of leases.
 
+use crate::checks::alarms::Alarms;
 use crate::checks::check::{Check, ClusterView, Committed};
 use crate::clients::event::ClientEvent;
 use crate::engine::checker::Checker;
@@ -11,12 +12,12 @@ use crate::member::world::World;
 use crate::setting::phase::Phase;
 use quorate_checker::history::{Outcome, Request, Response};
 use quorate_checker::lease::LeaseOracle;
-use quorate_core::command::{AlarmChange, AlarmKind, Command};
+use quorate_core::command::{AlarmKind, Command};
 use quorate_core::consensus::Role;
 use quorate_core::kv::lease::LeaseCall;
 use quorate_core::member::{self, Body, LocalRequestId, LogEffect, LogInput, MemberEvent, MemberReply};
-use quorate_core::types::{LeaseId, LogIndex, MemberId, Term};
-use std::collections::{BTreeMap, BTreeSet};
+use quorate_core::types::{LeaseId, LogIndex, Term};
+use std::collections::BTreeMap;
 
 /// How long after its time to live a lease may still exist.
 const SLACK: Nanos = 2 * SECOND;
@@ -29,8 +30,8 @@ pub(crate) struct LeaseChecks {
     oracle: LeaseOracle,
     /// The entry that granted each existing lease.
     granted: BTreeMap<LeaseId, LogIndex>,
-    /// Members with a full state store. While there are any, grants are rejected.
-    full: BTreeSet<MemberId>,
+    /// During NOSPACE, grants are rejected.
+    alarms: Alarms,
     /// The calls that each member has not answered yet, and when they arrived.
     calls: BTreeMap<(usize, LocalRequestId), (LeaseCall, Nanos)>,
     /// The oracle has only entries from before the recovery from a lost quorum.
@@ -132,7 +133,7 @@ impl LeaseChecks {
         Self {
             oracle: LeaseOracle::new(world.outline.drift_ppm, slack),
             granted: BTreeMap::new(),
-            full: BTreeSet::new(),
+            alarms: Alarms::default(),
             calls: BTreeMap::new(),
             has_inherited: false,
         }
@@ -141,15 +142,9 @@ impl LeaseChecks {
     fn follow(&mut self, entry: &Committed, (leader_term, elected): (Term, Nanos), now: Nanos) -> Finding {
         let Committed { index, term, .. } = *entry;
         match &entry.command {
-            Command::Alarm(AlarmChange { alarm, active }) if alarm.kind == AlarmKind::NoSpace => {
-                if *active {
-                    self.full.insert(alarm.member);
-                } else {
-                    self.full.remove(&alarm.member);
-                }
-            }
+            Command::Alarm(change) => self.alarms.apply(*change),
             Command::LeaseGrant(grant)
-                if self.full.is_empty() && !self.granted.contains_key(&grant.lease) =>
+                if !self.alarms.is_raised(AlarmKind::NoSpace) && !self.granted.contains_key(&grant.lease) =>
             {
                 self.granted.insert(grant.lease, index);
                 // A lease from an earlier leader starts again with the election of the new one.

@@ -1,13 +1,14 @@
 //! Checks the responses of the v2 API against the committed log, which is replayed through a model of the
 //! tree.
 
+use crate::checks::alarms::Alarms;
 use crate::checks::ensure::ensure;
 use crate::checks::invariants::Invariants;
 use crate::clients::v2::{Operation, Outcome, Sessions, V2Call, is_op};
 use crate::engine::text::{Text, about};
 use crate::recording::{v2_words, words};
 use quorate_checker::history::OpId;
-use quorate_core::command::{Alarm, AlarmKind, Command, decode_with_header};
+use quorate_core::command::{AlarmChange, AlarmKind, Command, decode_with_header};
 use quorate_core::knob;
 use quorate_core::types::{RequestId, WallMs};
 use quorate_core::v2::{self, Access, Action, Caller, Change, Event, Guarded, GuardedChange, HISTORY_EVENTS};
@@ -28,7 +29,7 @@ pub struct Recorded {
 #[derive(Debug)]
 enum Entry {
     Change { op: Option<OpId>, at: WallMs, request: Box<Guarded> },
-    Alarm { alarm: Alarm, active: bool },
+    Alarm(AlarmChange),
 }
 
 pub(crate) fn recorded(
@@ -46,9 +47,7 @@ pub(crate) fn recorded(
                 Guarded { caller: Caller::Guest, change: GuardedChange::Key { request, access } }
             }
             Command::V2Guarded(guarded) => guarded,
-            Command::Alarm(change) => {
-                return Some(Entry::Alarm { alarm: change.alarm, active: change.active });
-            }
+            Command::Alarm(change) => return Some(Entry::Alarm(change)),
             _ => return None,
         };
         let at = header.time.expect("its leader gave it a time");
@@ -67,7 +66,7 @@ struct Replay<'a> {
     events: BTreeMap<u64, Event>,
     /// For each index, the latest call time of all changes up to this index.
     called: BTreeMap<u64, u64>,
-    alarms: BTreeSet<Alarm>,
+    alarms: Alarms,
 }
 
 /// # Errors
@@ -79,7 +78,7 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
         users: Users::default(),
         events: BTreeMap::new(),
         called: BTreeMap::from([(recorded.fresh, 0)]),
-        alarms: BTreeSet::new(),
+        alarms: Alarms::default(),
     };
     // All reads, ordered by the index in their response.
     let read = |(op, operation): (&OpId, &Operation)| match &operation.ended {
@@ -91,8 +90,7 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
     replay.check_reads(&mut reads)?;
     for entry in &recorded.log {
         match entry {
-            Entry::Alarm { alarm, active: true } => drop(replay.alarms.insert(*alarm)),
-            Entry::Alarm { alarm, active: false } => drop(replay.alarms.remove(alarm)),
+            Entry::Alarm(change) => replay.alarms.apply(*change),
             Entry::Change { op, at, request } => {
                 let result = replay.apply_entry(*op, *at, request);
                 if let Some(op) = *op {
@@ -158,7 +156,7 @@ impl Replay<'_> {
     fn apply_entry(&mut self, op: Option<OpId>, at: WallMs, request: &Guarded) -> Result<(), String> {
         let operation = op.and_then(|op| self.recorded.ops.get(&op));
         let ended = operation.and_then(|operation| operation.ended.as_ref()).map(|(_, outcome)| outcome);
-        let raised = |kind| self.alarms.iter().any(|alarm| alarm.kind == kind);
+        let raised = |kind| self.alarms.is_raised(kind);
         let grows = match &request.change {
             GuardedChange::Key { request, .. } => matches!(request.change, Change::Write(_)),
             GuardedChange::Auth(change) => change.grows(),

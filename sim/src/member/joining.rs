@@ -13,6 +13,7 @@ use crate::member::members::Members;
 use crate::member::start::{Question, Start};
 use crate::member::timer::Job;
 use crate::recording::words;
+use crate::setting::phase::Phase;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::admission::Roster;
 use quorate_core::cluster::auto_join::JoinReply;
@@ -70,6 +71,10 @@ impl Hosts<'_> {
             return;
         }
         self.world.plan(member, ASK_AGAIN_AFTER.as_nanos() as Nanos, Job::RequestPlace { of });
+        // A process whose membership change was lost would ask for ever, so the members would never become idle.
+        if self.world.phase == Phase::Converging && !self.world.members.is_member(member) {
+            return;
+        }
         let (host, other) = (&self.world.members[member], &self.world.members[of]);
         if self.world.reach(member, &host.flags.listed[&other.flags.name]) != Some(of) || !other.is_open() {
             return self.on_place_answer(member, of, JoinReply::Wait("it does not answer".into()));

@@ -8,8 +8,6 @@ use crate::engine::text::{Text, about};
 use crate::faults::Fault;
 use crate::faults::operator::{Operator, move_without_announcement};
 use crate::faults::schedule::Schedule;
-use crate::member::host::PendingRequest;
-use crate::member::joining;
 use crate::member::world::World;
 use crate::run::actions::heal;
 use crate::run::liveness::{RUN_MIN, STEADY_TIMEOUTS, TIMEOUTS_MAX};
@@ -187,9 +185,7 @@ impl Phases<'_> {
                     status.committed
                 ));
             }
-            // A process whose membership change was lost asks for its place again and again.
-            let is_awaited = |of: &PendingRequest| !of.cancelled && !of.op.is_some_and(joining::is_op);
-            if let Some((local_id, _)) = process.pending.iter().find(|(_, pending)| is_awaited(pending)) {
+            if let Some((local_id, _)) = process.pending.iter().find(|(_, pending)| !pending.cancelled) {
                 return Some(about!([member], "{member} has not answered its request {local_id}"));
             }
         }
