@@ -144,13 +144,13 @@ impl Hosts<'_> {
     }
 
     /// A member measures its disk only once the disk is low, an [`Illness::FullDisk`] has begun, or it may have to
-    /// clear the alarm of another disk.
+    /// clear the alarm of another disk. Small machines have [`Self::measure_small_disk`].
     pub fn measure_disk(&mut self, member: usize) {
         let host = &mut self.world.members[member];
         let is_full = host.faults.illness == Some(Illness::FullDisk);
         let mut alarms = host.process.iter().flat_map(|process| process.view.alarms());
         let has_alarm = alarms.any(|alarm| alarm.kind == AlarmKind::DiskFull);
-        host.measures_disk |= is_full || host.has_low_disk || has_alarm;
+        host.measures_disk |= is_full || host.has_low_disk || (has_alarm && host.hardware.is_none());
         if host.measures_disk {
             let roomy = if host.has_low_disk { LOW } else { FileSystem::UNLIMITED };
             let disk = if is_full { FULL } else { roomy };

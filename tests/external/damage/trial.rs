@@ -9,7 +9,7 @@
 
 use super::{Case, Class, Moment, Outcome, ballast, kind::Directories};
 use crate::verifier;
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use harness::{files, history::WHOLE_LOG, prelude::*, random::Random};
 use nix::sys::signal::Signal;
 use std::{collections::BTreeMap, fs, path::PathBuf};

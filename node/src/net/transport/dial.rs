@@ -84,7 +84,7 @@ impl Dialler {
             };
             self.log(&ended, &mut last_logged);
             match ended {
-                End::Reply(reply) => self.transport.report_rejection(reply).await,
+                End::Reply(reply) => self.transport.report_rejection(*reply).await,
                 End::Late { .. } => limit = limit.max(CONNECT_TIMEOUT_MAX.min(2 * limit)),
                 _ => {}
             }
@@ -140,7 +140,7 @@ impl Dialler {
         let tls = &transport.0.settings.tls;
         let (mut stream, reply) =
             send_first(&urls, tls, &mut reader, hello, [limit, transport.stall()]).await?;
-        let HelloReply::Accepted(peer) = reply else { return Err(End::Reply(reply)) };
+        let HelloReply::Accepted(peer) = reply else { return Err(End::Reply(Box::new(reply))) };
         if let Err(rejection) =
             check_answerer(&peer, self.member).and_then(|()| Ok(transport.admit(&peer, &[])?))
         {

@@ -21,13 +21,13 @@ pub(super) enum End {
     #[error("{0}")]
     Rejection(PeerRejection),
     /// The peer has rejected this member.
-    #[error("{}", match .0 {
+    #[error("{}", match .0.as_ref() {
         HelloReply::Rejected(reason) | HelloReply::Banned(reason) => format!("rejected by the peer: {reason}"),
         HelloReply::Removed => REMOVED.into(),
         HelloReply::Dismissed(member, dismissal) => format!("rejected by the peer: {}", dismissal.explain(*member)),
         HelloReply::Accepted(_) => "unexpected reply: the peer accepted the connection twice".into(),
     })]
-    Reply(HelloReply),
+    Reply(Box<HelloReply>),
     /// The other side does not follow the protocol between members.
     #[error("{0}")]
     Foreign(&'static str),

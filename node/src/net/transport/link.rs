@@ -166,7 +166,7 @@ impl<'a> Link<'a> {
                 Frame::Pong(_) | Frame::Time(_) => {}
                 Frame::Leave(reply) => {
                     self.transport.report_rejection(reply.clone()).await;
-                    return Err(End::Reply(reply));
+                    return Err(End::Reply(Box::new(reply)));
                 }
             }
             if let Some(received_bytes) = &received_bytes {

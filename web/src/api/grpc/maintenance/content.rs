@@ -40,7 +40,7 @@ impl<B: Backend> Service<B> {
         let with_users =
             request.with_users || !request.only_lineage && request.known_quota_revision != quota_revision;
         let users = if with_users { quorate_etcd::users_and_alarms(&view) } else { Vec::new() };
-        let history = request.with_history.then(|| to_json(view.outline())).unwrap_or_default();
+        let history = if request.with_history { to_json(view.outline()) } else { Bytes::new() };
         let is_encrypted = self.server.options().is_encrypted;
         let head = iter::once(ContentResponse {
             lineage,
