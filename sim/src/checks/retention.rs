@@ -25,10 +25,17 @@ pub(crate) struct RetentionChecks {
 }
 
 impl Check for RetentionChecks {
-    fn on_member(&mut self, cluster: &ClusterView, _: usize, event: &Event) {
-        if let Event::Published { .. } = event {
-            self.seen.resize(usize::try_from(cluster.newest_revision.0).expect("counts up"), cluster.now);
-            self.check(cluster);
+    fn on_member(&mut self, cluster: &ClusterView, member: usize, event: &Event) {
+        match event {
+            // The survivor of a lost quorum has its revisions long before it publishes the next.
+            Event::Started { .. } if self.seen.is_empty() => {
+                self.see(cluster.members.process(member).view.revision(), cluster.now);
+            }
+            Event::Published { .. } => {
+                self.see(cluster.newest_revision, cluster.now);
+                self.check(cluster);
+            }
+            _ => {}
         }
     }
 
@@ -51,6 +58,10 @@ impl Check for RetentionChecks {
 impl RetentionChecks {
     pub fn new(outline: &Outline) -> Self {
         Self { seen: Vec::new(), drift_ppm: outline.drift_ppm }
+    }
+
+    fn see(&mut self, revision: Revision, now: Nanos) {
+        self.seen.resize(self.seen.len().max(usize::try_from(revision.0).expect("counts up")), now);
     }
 
     /// The oldest revision that must be readable now; 0 if there is no bound. An implementation of
