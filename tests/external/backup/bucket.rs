@@ -257,8 +257,14 @@ async fn bad_input_gets_an_error_and_changes_no_backup() -> Result<()> {
         s3.curl(&format!("/{key}"), &["-XPUT", "-d", "half"])?;
     }
     restore("cut")?.wait_failure(&["/snapshot-", "is missing or damaged"]).await?;
-    s3.quorate("writer", &format!("{} --retention=0", backup(&cluster, URL)))?.wait_success().await?;
+    let keep_newest = || s3.quorate("writer", &format!("{} --retention=0", backup(&cluster, URL)));
+    keep_newest()?.wait_success().await?;
     restore("cut")?.wait_success().await?;
-    assert!(list()?.iter().all(|key| !objects.contains(key)), "the retention deletes old objects");
+    let (damaged, readable): (Vec<_>, Vec<_>) = list()?.into_iter().partition(|key| objects.contains(key));
+    assert_eq!(damaged, objects, "a folder that cannot be compared stays");
+    cluster.set("k", "later").await?;
+    keep_newest()?.wait_success().await?;
+    assert!(list()?.iter().all(|key| !readable.contains(key)), "the retention deletes old objects");
+    assert_contains(&restore("later")?.wait_success().await?, &["restored revision 3"]);
     Ok(())
 }
