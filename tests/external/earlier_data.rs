@@ -1,6 +1,6 @@
 //! The data of earlier releases, which this release must open with all its content.
 //!
-//! `tests/releases` has a folder for each release, with the expected answers and with archives, plain and encrypted.
+//! `tests/releases` has a folder for each release or format, with the expected answers and archives, plain and encrypted.
 //! A backup and a snapshot stay for ever. The data directory stays until the second minor release after it. The
 //! tests need tar and xz.
 
