@@ -132,7 +132,7 @@ impl Shared {
         let index = if is_led_twice {
             self.commit
         } else {
-            self.log.find_conflict_by_term(previous).max(self.commit)
+            self.durability.planner().find_conflict_by_term(previous).max(self.commit)
         };
         LogId { term: self.term_of(index).unwrap_or_default(), index }
     }

@@ -164,17 +164,6 @@ impl Log {
             self.runs.pop_front();
         }
     }
-
-    /// The last entry at or before `hint` whose term is not higher: the two logs may agree up to there (Raft
-    /// §5.3). If the terms are not known, the hint's own index.
-    pub(super) fn find_conflict_by_term(&self, hint: LogId) -> LogIndex {
-        let index = hint.index.min(self.last.index);
-        let runs = self.runs.partition_point(|run| run.index <= index);
-        let Some(newer) = self.runs.iter().take(runs).position(|run| run.term > hint.term) else {
-            return index;
-        };
-        self.runs[newer].index.previous()
-    }
 }
 
 #[cfg(test)]
@@ -225,17 +214,6 @@ mod tests {
                     assert_eq!(log.term(LogIndex(index)), Some(Term(model[index as usize])));
                 }
                 assert_eq!(log.term(LogIndex(last + 1)), None);
-                let hint = LogId {
-                    term: Term(rng.next_u64() % (model[last as usize] + 1)),
-                    index: LogIndex(rng.next_u64() % (last + 2)),
-                };
-                let agreement = (0..=hint.index.0.min(last))
-                    .rev()
-                    .find(|&index| model[index as usize] <= hint.term.0)
-                    .unwrap_or(0);
-                if agreement >= compacted {
-                    assert_eq!(log.find_conflict_by_term(hint), LogIndex(agreement), "{model:?} {hint}");
-                }
             }
         }
     }

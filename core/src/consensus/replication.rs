@@ -243,8 +243,9 @@ impl Leader {
         // Entries would repair an old copy before the next heartbeat tells it, and nobody would learn of the rollback.
         let lacks_receipt = hint.index < shared.witness.receipts.of(from).index;
         if !stale && !lacks_receipt {
-            let agreeing = shared.log.find_conflict_by_term(hint);
-            let next = agreeing.next().min(previous.index).max(progress.matched.next());
+            let agreeing = shared.durability.planner().find_conflict_by_term(hint);
+            // Successive probes can end with the same entry, so the answer to an earlier question must not undo the search.
+            let next = agreeing.next().min(previous.index).min(progress.next).max(progress.matched.next());
             progress.probe_from(next);
         }
         self.finish_round(shared, out);

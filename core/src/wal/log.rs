@@ -115,6 +115,13 @@ impl SegmentedLog {
         Some(self.terms[after.checked_sub(1)?].term)
     }
 
+    /// The last entry at or before `hint` whose term is not known to be higher.
+    pub fn find_conflict_by_term(&self, hint: LogId) -> LogIndex {
+        let index = hint.index.min(self.end);
+        let newer = self.terms.iter().find(|start| start.term > hint.term);
+        newer.filter(|start| start.index <= index).map_or(index, |start| start.index.previous())
+    }
+
     /// The mark of an entry from `base` through `end`.
     pub fn mark(&self, index: LogIndex) -> Option<Mark> {
         let at = usize::try_from(index.0.checked_sub(self.base().index.0)?).ok()?;
@@ -285,5 +292,23 @@ impl SegmentedLog {
             segment.offsets[after - 1].max(next)
         };
         Some(Location { segment: segment.id, offset: u64::from(start), length: end - start })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_conflict_skips_all_entries_of_higher_terms() {
+        let id = |term, index| LogId { term: Term(term), index: LogIndex(index) };
+        let terms = [0, 1, 2, 2, 2, 3, 3, 6, 6, 6];
+        let starts = VecDeque::from([id(2, 3), id(3, 5), id(6, 7)]);
+        let log = SegmentedLog { terms: starts, end: LogIndex(9), ..SegmentedLog::new(id(2, 3)) };
+        for (term, index) in (0..8).flat_map(|term| (0..12).map(move |index| (term, index))) {
+            let may_agree = |at: &u64| *at < 3 || terms[*at as usize] <= term;
+            let expected = (0..=index.min(9)).rev().find(may_agree).map(LogIndex);
+            assert_eq!(Some(log.find_conflict_by_term(id(term, index))), expected, "{term} {index}");
+        }
     }
 }

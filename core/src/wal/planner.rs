@@ -426,6 +426,13 @@ impl Planner {
         self.log.term(index)
     }
 
+    /// The last entry at or before `hint` whose term is not higher: two logs may agree up to there (Raft §5.3). Released
+    /// entries count as agreeing.
+    #[must_use]
+    pub fn find_conflict_by_term(&self, hint: LogId) -> LogIndex {
+        self.log.find_conflict_by_term(hint)
+    }
+
     /// The location of the entries from `index` on: at least one, and about `bytes` at most. `None` if they
     /// were released, are not durable yet, or do not exist.
     #[must_use]
