@@ -1,8 +1,11 @@
 //! Members remember what the others have acknowledged, so a log that went back in time helps to elect nobody.
 
 use crate::world::{ELECTION_TIMEOUT, HEARTBEAT, World};
-use quorate_core::consensus::{ConsensusEffect, Message, RaftMessage, Role, WalWork};
+use quorate_core::consensus::{
+    ConsensusEffect, ConsensusInput, Envelope, Message, RaftMessage, Role, WalWork,
+};
 use quorate_core::history::{Chain, Mark, Receipts};
+use quorate_core::types::entry::Payload;
 use quorate_core::types::{LogIndex, MemberId, Term};
 
 fn is_old_copy(world: &World, id: u64) -> bool {
@@ -67,4 +70,42 @@ fn receipts_need_no_write_of_their_own_while_clients_write() {
     world.clear();
     world.run(50 * HEARTBEAT);
     assert_eq!(writes(&world), 0, "an idle cluster writes nothing");
+}
+
+/// Member 3 knows of a commit that it lacks. Returns the append with that entry, as its leader has sent it at first.
+fn witness_of_a_missing_entry() -> (World, Envelope) {
+    let mut world = World::new(3);
+    world.elect(1);
+    world.run(3 * HEARTBEAT);
+    world.hold(|envelope| envelope.to == MemberId(3) && envelope.message.is_bulk());
+    world.propose(1);
+    world.run(3 * HEARTBEAT);
+    let append = world.unhold().remove(0);
+    world.clear();
+    (world, append)
+}
+
+#[test]
+fn a_leader_that_may_have_old_memory_gets_its_receipt_before_an_acknowledgement() {
+    let (mut world, append) = witness_of_a_missing_entry();
+    let receipt = world.mark(LogIndex(world.committed(1)));
+    world.send(vec![append]);
+    world.settle();
+    let first = world.effects.iter().find_map(|(of, effect)| match effect {
+        ConsensusEffect::Send(envelope) if *of == 3 => Some(&envelope.message),
+        _ => None,
+    });
+    assert_eq!(first, Some(&Message::Receipt(receipt)));
+}
+
+#[test]
+fn a_witness_takes_no_other_entry_in_place_of_a_committed_one() {
+    let (mut world, real) = witness_of_a_missing_entry();
+    let (before, mut other) = (world.consensus(3).last(), real.clone());
+    let Message::Raft(RaftMessage::Append { entries, .. }) = &mut other.message else { panic!("{other}") };
+    entries[0].payload = Payload::Begin(7);
+    world.step(3, ConsensusInput::Receive(other));
+    assert_eq!(world.consensus(3).last(), before);
+    world.step(3, ConsensusInput::Receive(real));
+    assert_eq!(world.consensus(3).last(), world.consensus(1).last());
 }

@@ -13,9 +13,9 @@ use std::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-/// The sources of the simulator, the property tests and the simulated recipes, besides the manifest and the lock file of
-/// the workspace.
-const COPIED: [&str; 20] = [
+/// The sources of the simulator, the tests that mutants name and the simulated recipes, besides the manifest and the lock
+/// file of the workspace.
+const COPIED: [&str; 21] = [
     "core/Cargo.toml",
     "core/benches",
     "core/etcd",
@@ -23,6 +23,7 @@ const COPIED: [&str; 20] = [
     "core/src",
     "core/testkit",
     "core/tests/properties",
+    "core/tests/scenarios",
     "core/tests/support",
     "node/client",
     "node/wire",
