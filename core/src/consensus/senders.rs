@@ -26,7 +26,8 @@ impl Consensus {
         }
         // A member that has lost its state may know no other member, or only the founders.
         let lacks_members = self.shared.has_no_state || self.configuration().voters.is_empty();
-        let may_be_unknown = message.may_come_from_unknown() || lacks_members;
+        // A deposed leader may have led a member whose addition it has since truncated, and get its requests.
+        let may_be_unknown = message.may_come_from_unknown() || lacks_members || term < self.shared.term;
         if self.has_left(from, message) || (may_be_unknown && !self.knows(from) && !self.is_behind(message)) {
             return false;
         }

@@ -24,3 +24,12 @@ fn messages_from_outside_the_configuration_are_dropped() {
             invalid message from n9: the sender is not a member of the cluster
     ");
 }
+
+#[test]
+fn a_request_for_the_leader_of_an_older_term_is_not_reported() {
+    let mut world = World::new(3);
+    world.elect(1);
+    world.clear();
+    world.receive(9, 1, world.term(1) - 1, Message::Read(ReadMessage::Request(vec![])));
+    assert_eq!(world.effects, []);
+}
