@@ -1,11 +1,13 @@
-//! Measures etcd and Quorate in turns, and writes one report: [`kubernetes`], [`speed`], [`footprint`],
-//! [`large`], [`bad_machines`], [`recipes`] and [`never_stops`]. docs/testing/benchmark-method.md describes the method.
+//! Measures etcd and Quorate in turns, and writes one report: [`kubernetes`], [`speed`], [`features`],
+//! [`footprint`], [`large`], [`bad_machines`], [`recipes`] and [`never_stops`]. docs/testing/benchmark-method.md
+//! describes the method.
 
 mod bad_machines;
 mod console;
 mod disk;
 mod etcd_tool;
 mod fairness;
+mod features;
 mod footprint;
 mod kubernetes;
 mod large;
@@ -59,11 +61,11 @@ pub struct Options {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "kubernetes,speed,footprint,never-stops",
+        default_value = "kubernetes,speed,features,footprint,never-stops",
         default_value_if(
             "smoke",
             "true",
-            "kubernetes,speed,footprint,large,never-stops,little-memory,bad-machines,recipes"
+            "kubernetes,speed,features,footprint,large,never-stops,little-memory,bad-machines,recipes"
         )
     )]
     sections: Vec<Section>,
@@ -74,6 +76,9 @@ pub struct Options {
     /// Cluster sizes [default: 1,3 for speed rows and recipes, 1 for kubernetes]
     #[arg(long, value_delimiter = ',')]
     members: Option<Vec<usize>>,
+    /// The usual number of keys in the section "features", which also measures ten times as many [default: 10000]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(100..))]
+    keys: Option<u32>,
     /// Limit the memory of each member in the section "kubernetes", including its page cache. Needs root.
     #[arg(long, value_name = "MIB")]
     memory_mib: Option<u32>,
@@ -81,7 +86,8 @@ pub struct Options {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: Option<u16>,
     /// Duration of one run [default: 2 for speed rows and recipes, 0.3 for large, 60 or 660 for the loads of kubernetes, 80
-    /// for bad-machines]. A row "table" does 2,000 writes for each of these seconds, as fast as it can.
+    /// for bad-machines]. A row "table" does 2,000 writes for each of these seconds, as fast as it can. A read
+    /// of "features" is repeated for this time, by default for 0.2.
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
     /// Duration of the never-stops events that have no end of their own, such as stalled watches.
@@ -136,6 +142,7 @@ enum Other {
 enum Section {
     Kubernetes,
     Speed,
+    Features,
     Footprint,
     Large,
     NeverStops,
@@ -173,7 +180,8 @@ impl Options {
     }
 
     fn check_rows(&self) -> Result<()> {
-        let ids = kubernetes::ids().chain(speed::ids()).chain([footprint::ID, large::ID]);
+        let ids =
+            kubernetes::ids().chain(speed::ids()).chain(features::ids()).chain([footprint::ID, large::ID]);
         let ids: Vec<_> =
             ids.chain(never_stops::ids()).chain(bad_machines::ids()).chain(recipes::ids()).collect();
         match self.only.iter().find(|given| !ids.iter().any(|id| names(given, id))) {
@@ -257,6 +265,7 @@ async fn measure(options: &Options, output: PathBuf) -> Result<Report> {
         session.expect(
             kubernetes::runs(options)
                 + speed::runs(options)
+                + features::runs(options)
                 + footprint::runs(options)
                 + large::runs(options)
                 + bad_machines::runs(options)
@@ -265,6 +274,7 @@ async fn measure(options: &Options, output: PathBuf) -> Result<Report> {
         );
         kubernetes::run(&mut session).await?;
         speed::run(&mut session).await?;
+        Box::pin(features::run(&mut session)).await?;
         footprint::run(&mut session).await?;
         large::run(&mut session).await?;
         Box::pin(bad_machines::run(&mut session)).await?;

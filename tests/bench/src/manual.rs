@@ -2,6 +2,7 @@
 //! figures, so that no author chooses them.
 
 use super::{
+    features,
     page::{self, Group},
     report::{self, Better, ENDURANCE_COUNTS, FOOTPRINTS, Figure, Pause, Report, Row, Table, number},
 };
@@ -128,6 +129,7 @@ fn omissions(report: &Report) -> Option<String> {
     let sections = [
         ("Kubernetes", report.kubernetes.len()),
         ("small values", report.speed.len()),
+        ("the features", report.features.len()),
         ("the footprint of a million keys", report.footprint.len()),
         ("more data than memory", report.large.len()),
         ("pauses during maintenance and failures", report.never_stops.len()),
@@ -180,6 +182,7 @@ fn losses(report: &Report) -> Table {
         rows.extend(loss(row, "server CPU, µs", |run| run.server_cpu_us, Better::Less));
         rows.extend(loss(row, "p99, ms", |run| run.p99_ms, Better::Less));
     }
+    rows.extend(report.features.iter().flat_map(features::table::losses));
     for row in &report.footprint {
         rows.extend(FOOTPRINTS.iter().filter_map(|(name, figure)| loss(row, name, figure, Better::Less)));
     }

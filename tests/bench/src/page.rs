@@ -22,11 +22,12 @@ pub fn render(report: &Report) -> String {
     format!(
         "<!doctype html>\n<html lang='en'><meta charset='utf-8'>\
          <meta name='viewport' content='width=device-width'><title>Quorate benchmark</title>\n\
-         <style>{}</style>\n<h1>Quorate benchmark</h1><p>{}</p><nav>{legend}</nav>\n{}{}{}{}{}{}</html>\n",
+         <style>{}</style>\n<h1>Quorate benchmark</h1><p>{}</p><nav>{legend}</nav>\n{}{}{}{}{}{}{}</html>\n",
         include_str!("page.css"),
         escape(&report.setting.join(" ")),
         report.kubernetes_cases().map(|table| section(&table, "", "")).collect::<String>(),
         speed(report),
+        section(&crate::features::table::table(report), "", ""),
         footprint(report),
         never_stops(report),
         section(&report.endurance(), "", ""),

@@ -1,6 +1,6 @@
 //! The results of a benchmark, and their tables.
 
-use super::{Contestant, page, recipes};
+use super::{Contestant, features, page, recipes};
 use anyhow::{Result, anyhow, bail};
 use harness::{
     programs,
@@ -34,6 +34,8 @@ pub struct Report {
     pub servers: Vec<String>,
     pub kubernetes: Vec<Row<Vec<Measure>>>,
     pub speed: Vec<Row<Figures>>,
+    #[serde(default)]
+    pub features: Vec<features::table::Feature>,
     pub footprint: Vec<Row<Footprint>>,
     pub large: Vec<Row<Large>>,
     pub never_stops: Vec<Row<Pause>>,
@@ -408,6 +410,7 @@ impl Report {
                 servers,
                 kubernetes,
                 speed,
+                features,
                 footprint,
                 large,
                 never_stops,
@@ -423,6 +426,7 @@ impl Report {
             all.setting.extend(setting);
             add(&mut all.kubernetes, kubernetes);
             add(&mut all.speed, speed);
+            add(&mut all.features, features);
             add(&mut all.footprint, footprint);
             add(&mut all.large, large);
             add(&mut all.never_stops, never_stops);
@@ -441,6 +445,7 @@ impl Report {
         let rows = [
             failed(kubernetes),
             failed(speed),
+            failed(&self.features),
             failed(footprint),
             failed(large),
             failed(never_stops),
@@ -472,6 +477,7 @@ impl Report {
         let tables = [
             self.rates(),
             self.latencies(),
+            features::table::table(self),
             self.footprints(),
             self.large_stores(),
             self.pauses(),
@@ -487,7 +493,7 @@ impl Report {
     }
 
     /// The heads for [`Row::cells`].
-    fn heads(&self, unit: &str) -> Vec<String> {
+    pub fn heads(&self, unit: &str) -> Vec<String> {
         self.servers.iter().map(|server| format!("{server}{unit}")).collect()
     }
 

@@ -16,6 +16,7 @@ fn every_row_of_the_benchmark_works() -> Result<()> {
             "100,000 nodes for 100ms, values that do not compress",
             "older / newest",
             "put 256 B, 1 client",
+            "command-backup-restore: and the first start",
             "kill -9 of the leader",
             "stalls of 10 s",
             "a queue with 500 consumers, 1 member: jobs per second",
