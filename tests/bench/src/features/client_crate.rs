@@ -56,7 +56,7 @@ async fn mirror(store: &Store, client: &Client) -> Result<Cpu> {
 }
 
 async fn watch(store: &Store, client: &Client) -> Result<Cpu> {
-    let read = async || {
+    let read = async {
         let (mut watch, mut count) = (client.watch(Keys::prefix(ALL[0]), 1), 0);
         while count < store.drawn.puts {
             let Update::Changes(changes) = watch.next().await? else { bail!("the watch has a gap") };
@@ -64,7 +64,7 @@ async fn watch(store: &Store, client: &Client) -> Result<Cpu> {
         }
         check_count("changes", count, store.drawn.puts)
     };
-    store.each(1, async |_| read().await).await
+    store.once(read).await
 }
 
 async fn update(store: &Store, client: &Client) -> Result<Cpu> {

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 const REPEAT_TIME: Duration = Duration::from_millis(200);
 const SETTLE_LIMIT: Duration = Duration::from_secs(30);
+/// Even a single member of etcd waits for an election timeout, which would be most of a smoke run.
+const QUICK_ELECTION: [&str; 2] = ["--heartbeat-interval=10", "--election-timeout=100"];
 
 /// The CPU time of one use of a feature.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -39,10 +41,12 @@ impl std::ops::Deref for Store {
 
 impl Store {
     pub async fn open(contestant: &Contestant, data: Data, keys: usize, options: &Options) -> Result<Self> {
-        let cluster = if data == Data::Tree && contestant.server == Server::Etcd {
-            Cluster::start(Server::EtcdV2, 1, &["--enable-v2=true"]).await?
+        let is_etcd = contestant.server == Server::Etcd;
+        let flags = [&QUOTA[..], if is_etcd && options.smoke { &QUICK_ELECTION } else { &[] }].concat();
+        let cluster = if is_etcd && data == Data::Tree {
+            Cluster::start(Server::EtcdV2, 1, &[&flags[..], &["--enable-v2=true"]].concat()).await?
         } else {
-            contestant.start(1, &QUOTA).await?
+            contestant.start(1, &flags).await?
         };
         let drawn = Drawn::write(&cluster, data, keys).await?;
         let (repeat_time, settle_limit) = match options.smoke {
