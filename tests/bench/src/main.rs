@@ -4,6 +4,7 @@
 
 mod bad_machines;
 mod console;
+mod counts;
 mod disk;
 mod etcd_tool;
 mod fairness;

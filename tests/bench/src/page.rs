@@ -47,6 +47,7 @@ fn speed(report: &Report) -> String {
     let curves = report.speed.iter().map(|row| percentiles(&row.title(), row, |run| &run.percentiles_ms));
     section(&report.rates(), &plots("wide", compared), "")
         + &section(&report.latencies(), "", &plots("", curves))
+        + &crate::counts::tables(report).map(|table| section(&table, "", "")).concat()
 }
 
 fn footprint(report: &Report) -> String {

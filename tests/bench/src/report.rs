@@ -1,6 +1,10 @@
 //! The results of a benchmark, and their tables.
 
-use super::{Contestant, features, page, recipes};
+use super::{
+    Contestant,
+    counts::{self, Counts},
+    features, page, recipes,
+};
 use anyhow::{Result, anyhow, bail};
 use harness::{
     programs,
@@ -108,6 +112,8 @@ pub struct Figures {
     pub generator_cpu_us: Option<f64>,
     /// Latencies at [`PERCENTILES`]; empty for etcd's benchmark program.
     pub percentiles_ms: Vec<f64>,
+    /// Only for Quorate.
+    pub counts: Option<Counts>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -208,6 +214,7 @@ impl Figures {
             server_cpu_us: server_cpu.as_secs_f64() * 1e6 / operations.max(1.0),
             generator_cpu_us: None,
             percentiles_ms: percentiles_ms(latencies),
+            counts: None,
         }
     }
 }
@@ -474,9 +481,12 @@ impl Report {
 
     /// All tables but [`Self::endurance`] and [`recipes::table`], which the manual shows apart.
     pub fn markdown_tables(&self) -> String {
+        let [ceilings, threads] = counts::tables(self);
         let tables = [
             self.rates(),
             self.latencies(),
+            ceilings,
+            threads,
             features::table::table(self),
             self.footprints(),
             self.large_stores(),

@@ -1,8 +1,18 @@
 //! The speed rows: rate, latency and CPU time of clients that send as fast as the server responds.
 
-use super::{Options, QUOTA, SPEED_ROUNDS, Section, Session, cpu, own_cpu, report::Figures, settle};
+use super::{
+    Options, QUOTA, SPEED_ROUNDS, Section, Session,
+    counts::{
+        Counts,
+        perf::{self, Counter},
+        threads::Threads,
+    },
+    cpu, own_cpu,
+    report::Figures,
+    settle,
+};
 use bytes::{Buf as _, Bytes};
-use futures::future::{try_join, try_join_all};
+use futures::future::{join, try_join, try_join_all};
 use harness::{
     load::{
         Until,
@@ -164,15 +174,26 @@ impl Workload {
         // Warms up connections and caches.
         clients.run(time / 10).await?;
         settle().await;
+        let threads_before = Threads::read(cluster)?;
         let (server_before, own_before, start) = (cpu(cluster), own_cpu()?, Instant::now());
         let latencies = clients.run(time).await?;
         let (elapsed, own) = (start.elapsed(), own_cpu()? - own_before);
         // Work that the server has put off until after its responses counts, too.
         settle().await;
-        Ok(Figures {
+        let mut figures = Figures {
             generator_cpu_us: Some(own.as_secs_f64() * 1e6 / latencies.count() as f64),
             ..Figures::of(&latencies, elapsed, cpu(cluster).saturating_sub(server_before))
-        })
+        };
+        if cluster.is_quorate() {
+            let counts =
+                figures.counts.insert(Threads::read(cluster)?.since(&threads_before, latencies.count()));
+            // Starting and stopping the counters takes longer than a whole smoke run of a row.
+            if !smoke || self.id == WORKLOADS[0].id {
+                clients.count_events(cluster, time / 4, counts).await?;
+                settle().await;
+            }
+        }
+        Ok(figures)
     }
 }
 
@@ -215,6 +236,16 @@ impl<'a> Clients<'a> {
         }
         let operate = async |client, number| self.operate(client, number).await;
         load::run(self.workload.clients, Until::Elapsed(time), operate).await
+    }
+
+    /// Needs a run of its own, because counting makes each system call more expensive.
+    async fn count_events(&self, cluster: &Cluster, time: Duration, counts: &mut Counts) -> Result<()> {
+        let system_calls = Counter::start(cluster, perf::SYSTEM_CALLS).await?;
+        let instructions = Counter::start(cluster, perf::INSTRUCTIONS).await?;
+        let operations = self.run(time).await?.count();
+        (counts.system_calls, counts.instructions) =
+            join(system_calls.stop(operations), instructions.stop(operations)).await;
+        Ok(())
     }
 
     async fn operate(&self, client: usize, number: usize) -> Result<()> {

@@ -16,6 +16,8 @@ fn every_row_of_the_benchmark_works() -> Result<()> {
             "100,000 nodes for 100ms, values that do not compress",
             "older / newest",
             "put 256 B, 1 client",
+            "Quorate: put 256 B, 1 client, 3 members",
+            "log-half",
             "command-backup-restore: and the first start",
             "kill -9 of the leader",
             "stalls of 10 s",
