@@ -1,6 +1,10 @@
 //! The results of a benchmark, and their tables.
 
-use super::{Contestant, page, recipes};
+use super::{
+    Contestant,
+    counts::{self, Counts},
+    features, page, recipes,
+};
 use anyhow::{Result, anyhow, bail};
 use harness::{
     programs,
@@ -34,6 +38,8 @@ pub struct Report {
     pub servers: Vec<String>,
     pub kubernetes: Vec<Row<Vec<Measure>>>,
     pub speed: Vec<Row<Figures>>,
+    #[serde(default)]
+    pub features: Vec<features::table::Feature>,
     pub footprint: Vec<Row<Footprint>>,
     pub large: Vec<Row<Large>>,
     pub never_stops: Vec<Row<Pause>>,
@@ -106,6 +112,8 @@ pub struct Figures {
     pub generator_cpu_us: Option<f64>,
     /// Latencies at [`PERCENTILES`]; empty for etcd's benchmark program.
     pub percentiles_ms: Vec<f64>,
+    /// Only for Quorate.
+    pub counts: Option<Counts>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -206,6 +214,7 @@ impl Figures {
             server_cpu_us: server_cpu.as_secs_f64() * 1e6 / operations.max(1.0),
             generator_cpu_us: None,
             percentiles_ms: percentiles_ms(latencies),
+            counts: None,
         }
     }
 }
@@ -408,6 +417,7 @@ impl Report {
                 servers,
                 kubernetes,
                 speed,
+                features,
                 footprint,
                 large,
                 never_stops,
@@ -423,6 +433,7 @@ impl Report {
             all.setting.extend(setting);
             add(&mut all.kubernetes, kubernetes);
             add(&mut all.speed, speed);
+            add(&mut all.features, features);
             add(&mut all.footprint, footprint);
             add(&mut all.large, large);
             add(&mut all.never_stops, never_stops);
@@ -441,6 +452,7 @@ impl Report {
         let rows = [
             failed(kubernetes),
             failed(speed),
+            failed(&self.features),
             failed(footprint),
             failed(large),
             failed(never_stops),
@@ -469,9 +481,13 @@ impl Report {
 
     /// All tables but [`Self::endurance`] and [`recipes::table`], which the manual shows apart.
     pub fn markdown_tables(&self) -> String {
+        let [ceilings, threads] = counts::tables(self);
         let tables = [
             self.rates(),
             self.latencies(),
+            ceilings,
+            threads,
+            features::table::table(self),
             self.footprints(),
             self.large_stores(),
             self.pauses(),
@@ -487,7 +503,7 @@ impl Report {
     }
 
     /// The heads for [`Row::cells`].
-    fn heads(&self, unit: &str) -> Vec<String> {
+    pub fn heads(&self, unit: &str) -> Vec<String> {
         self.servers.iter().map(|server| format!("{server}{unit}")).collect()
     }
 
