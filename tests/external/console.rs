@@ -82,9 +82,20 @@ async fn keys_are_read_and_changed_with_tls_and_json_web_tokens() -> Result<()> 
     check_claims(cluster, settings).await
 }
 
+/// Playwright's driver for an unchanged Firefox is experimental, and can lose a page or the browser. Such a run
+/// decides nothing, so it is repeated once. A run with a failed assertion, wait or request is never repeated.
 #[tokio::test]
 async fn imports_work_in_firefox() -> Result<()> {
-    check_claims(Cluster::start(Server::Quorate, 1, &[]).await?, json!({ "suite": "firefox" })).await
+    const DECIDED: [&str; 4] = ["AssertionError", "TimeoutError", "Error: v3/", "Error: console/"];
+    let run = async || {
+        run_claims(Cluster::start(Server::Quorate, 1, &[]).await?, json!({ "suite": "firefox" })).await
+    };
+    let mut failure = run().await?;
+    if failure.as_ref().is_some_and(|output| !DECIDED.iter().any(|error| output.contains(error))) {
+        failure = run().await?;
+    }
+    assert_no_failure(failure);
+    Ok(())
 }
 
 fn web_tokens(ttl: &str) -> String {
@@ -92,8 +103,19 @@ fn web_tokens(ttl: &str) -> String {
     format!("jwt,priv-key={},sign-method=ES256,ttl={ttl}", key.display())
 }
 
-/// Runs a suite of `tests/console/run.js`, and carries out its orders.
-async fn check_claims(mut cluster: Cluster, mut settings: Value) -> Result<()> {
+async fn check_claims(cluster: Cluster, settings: Value) -> Result<()> {
+    run_claims(cluster, settings).await.map(assert_no_failure)
+}
+
+/// The summary of a failed stage has only the first lines of a panic, so the message begins with the failed claim.
+fn assert_no_failure(failure: Option<String>) {
+    if let Some(output) = failure {
+        panic!("{}", &output[output.find("FAILED").unwrap_or(0)..]);
+    }
+}
+
+/// Runs a suite of `tests/console/run.js`, and carries out its orders. Returns its output if it has failed.
+async fn run_claims(mut cluster: Cluster, mut settings: Value) -> Result<Option<String>> {
     let folder = install()?;
     let pids = cluster.members.iter().map(|member| Ok(member.pid()?.as_raw()));
     settings["pids"] = json!(pids.collect::<Result<Vec<_>>>()?);
@@ -103,9 +125,11 @@ async fn check_claims(mut cluster: Cluster, mut settings: Value) -> Result<()> {
     let mut claims = Process::spawn_with_input(
         Command::new("node").args(["run.js", &settings.to_string()]).current_dir(folder),
     )?;
+    let mut printed = Vec::new();
     while let Some(line) = claims.next_line().await? {
         let Some((order, number)) = line.strip_prefix("> ").and_then(|order| order.split_once(' ')) else {
             println!("{line}");
+            printed.push(line);
             continue;
         };
         let member = &mut cluster.members[number.parse::<usize>()?];
@@ -118,6 +142,5 @@ async fn check_claims(mut cluster: Cluster, mut settings: Value) -> Result<()> {
         }
         claims.press_enter()?;
     }
-    assert!(claims.wait_end().await?.success(), "a claim has failed: see the lines with FAILED");
-    Ok(())
+    Ok((!claims.wait_end().await?.success()).then(|| printed.join("\n")))
 }
