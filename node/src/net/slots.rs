@@ -44,6 +44,15 @@ impl Slots {
         }
     }
 
+    /// Call it after spawning a task that calls [`Self::run`], on a runtime with one thread. A cancelled operation
+    /// closes its connection only when its task runs, so a burst of accepts would exceed the limit.
+    pub async fn settle() {
+        // The first turn starts the new task, and the second one ends the task that it has cancelled.
+        for _ in 0..2 {
+            tokio::task::yield_now().await;
+        }
+    }
+
     fn occupy(&self) -> (Slot<'_>, oneshot::Receiver<()>) {
         let (cancel, cancelled) = oneshot::channel();
         let mut occupied = self.lock();
@@ -72,6 +81,7 @@ mod tests {
     use super::*;
     use futures::poll;
     use std::future::{pending, ready};
+    use std::sync::Arc;
 
     #[tokio::test]
     async fn a_new_operation_cancels_the_oldest_if_no_slot_is_free() {
@@ -84,5 +94,16 @@ mod tests {
         // The third operation has ended, so the fourth cancels nothing.
         assert_eq!(slots.run(ready(4)).await, Some(4));
         assert!(poll!(&mut second).is_pending());
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_tasks_never_holds_more_connections_than_there_are_slots() {
+        let (slots, connection) = (Arc::new(Slots::new(2)), Arc::new(()));
+        for _ in 0..10 {
+            let (slots, held) = (Arc::clone(&slots), Arc::clone(&connection));
+            tokio::spawn(async move { (slots.run(pending::<()>()).await, drop(held)) });
+            Slots::settle().await;
+            assert!(Arc::strong_count(&connection) <= 1 + 2);
+        }
     }
 }

@@ -25,6 +25,7 @@ pub(crate) async fn serve(listener: TcpListener, options: ListenerOptions) {
         let slots = Arc::clone(&slots);
         let answered = Box::pin(answer(stream, options.clone()));
         tokio::task::spawn_local(async move { slots.run(timeout(FIRST_BYTES_TIMEOUT, answered)).await });
+        Slots::settle().await;
     }
 }
 

@@ -65,6 +65,7 @@ pub(super) async fn accept(transport: Transport, listener: TcpListener, is_secur
                 reject(&transport, &address, &end);
             }
         });
+        Slots::settle().await;
     }
 }
 
