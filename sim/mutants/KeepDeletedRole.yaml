@@ -1,6 +1,6 @@
 harm: Users keep the permissions of a deleted role.
 changes:
   - file: core/src/kv/auth/change.rs
-    after: for (user, _) in
+    after: '&role.permissions))); for holder in'
     old: self.holders(name)
     new: return Ok(true)

@@ -1,5 +1,5 @@
 harm: A deleted user is back after a restart, with all its roles.
 changes:
   - file: core/src/kv/auth/rows.rs
-    old: after.user(name).is_none()
-    new: 'false'
+    old: rows::delete(key(USER, name), batch)
+    new: ()

@@ -17,17 +17,13 @@ pub use caller::{Caller, UserId};
 pub use change::AuthChange;
 pub use error::AuthError;
 pub use interval::Interval;
-pub(crate) use rows::{read, write_changed};
+pub(crate) use rows::{Subjects, read, write_changed};
 
 use crate::command::Command;
 use crate::kv::mvcc::hash::RunningHash;
+use crate::kv::mvcc::tree::{Measure, Tree};
 use crate::types::KeyRange;
-use alloc::{
-    collections::{BTreeMap, BTreeSet},
-    string::String,
-    sync::Arc,
-    vec::Vec,
-};
+use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use grants::Grants;
 use serde::{Deserialize, Serialize};
@@ -107,10 +103,13 @@ pub struct User {
 /// Bytes that a user, a role, or a role of a user counts against the quota, in addition to its texts.
 const ENTRY_BYTES: usize = 128;
 
+/// The name of a user or a role. It is shared, because a change copies the neighbours in a [`Tree`].
+type Name = Arc<str>;
+
 /// A user with its permissions merged over all roles.
 #[derive(Clone, Debug)]
 struct Account {
-    name: String,
+    name: Name,
     user: User,
     grants: Grants,
 }
@@ -123,13 +122,27 @@ impl Account {
     }
 }
 
-/// The hash of the state contains only the permissions.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
+#[derive(Debug)]
 struct Role {
     permissions: Vec<Permission>,
-    #[serde(skip)]
     grants: Grants,
+}
+
+impl Measure<Name> for UserId {}
+impl Measure<UserId> for Arc<Account> {}
+impl Measure<Name> for Arc<Role> {}
+impl Measure<(Name, UserId)> for () {}
+
+/// Everything about a user but its secret. Each member of etcd 3.4 has hashed the passwords with its own salt.
+fn comparable<'a>(name: &'a str, user: &'a User) -> impl Serialize + use<'a> {
+    (name, user.id, user.password_since, user.password_hash.is_some(), &user.roles)
+}
+
+/// The part of a user or a role in [`Auth::sum`].
+fn summand(fields: &impl Serialize) -> u128 {
+    let mut hash = RunningHash::default();
+    hash.encoded(fields);
+    hash.value()
 }
 
 fn role_bytes(name: &str, permissions: &[Permission]) -> usize {
@@ -138,7 +151,7 @@ fn role_bytes(name: &str, permissions: &[Permission]) -> usize {
     ENTRY_BYTES + name.len() + permissions.sum::<usize>()
 }
 
-/// Immutable once cloned, so readers can keep it.
+/// Immutable once cloned, so readers can keep it. A clone takes constant time.
 #[derive(Clone, Debug)]
 pub struct Auth {
     is_enabled: bool,
@@ -146,12 +159,16 @@ pub struct Auth {
     /// The secret that signs tokens, known only to the members. Enabling authentication replaces it.
     /// It is empty after an import, until [`crate::command::ImportStep::Begin`].
     token_key: Bytes,
-    names: BTreeMap<String, UserId>,
-    accounts: BTreeMap<UserId, Arc<Account>>,
+    names: Tree<Name, UserId>,
+    accounts: Tree<UserId, Arc<Account>>,
     /// Invariant: the permissions of a role are sorted by range, with one per range.
-    roles: BTreeMap<String, Arc<Role>>,
+    roles: Tree<Name, Arc<Role>>,
+    /// Each role of each user, by the name of the role.
+    holders: Tree<(Name, UserId), ()>,
     /// Quota bytes of all users and roles.
     bytes: usize,
+    /// The sum over the hashes of all users and roles.
+    sum: u128,
 }
 
 /// The state of a store without users.
@@ -159,10 +176,12 @@ pub(crate) static NO_AUTH: Auth = Auth {
     is_enabled: false,
     revision: AuthRevision(1),
     token_key: Bytes::new(),
-    names: BTreeMap::new(),
-    accounts: BTreeMap::new(),
-    roles: BTreeMap::new(),
+    names: Tree::EMPTY,
+    accounts: Tree::EMPTY,
+    roles: Tree::EMPTY,
+    holders: Tree::EMPTY,
     bytes: 0,
+    sum: 0,
 };
 
 impl Default for Auth {
@@ -205,12 +224,12 @@ impl Auth {
     /// `None` if the user was deleted.
     #[must_use]
     pub fn name_of(&self, id: UserId) -> Option<&str> {
-        self.accounts.get(&id).map(|account| account.name.as_str())
+        self.accounts.get(&id).map(|account| &*account.name)
     }
 
     /// Ordered by name.
     pub fn users(&self) -> impl Iterator<Item = (&str, &User)> {
-        self.names.iter().filter_map(|(name, id)| Some((name.as_str(), self.user_of(*id)?)))
+        self.names.range::<str>(None, None).filter_map(|(name, id)| Some((&**name, self.user_of(*id)?)))
     }
 
     /// Sorted by range.
@@ -221,7 +240,7 @@ impl Auth {
 
     /// Ordered by name.
     pub fn roles(&self) -> impl Iterator<Item = (&str, &[Permission])> {
-        self.roles.iter().map(|(name, role)| (name.as_str(), role.permissions.as_slice()))
+        self.roles.range::<str>(None, None).map(|(name, role)| (&**name, role.permissions.as_slice()))
     }
 
     /// Creates users and roles from a snapshot or from etcd's database.
@@ -239,7 +258,7 @@ impl Auth {
         }
         for (name, user) in users {
             let id = UserId::imported(&name);
-            auth.insert(name, User { id, password_since: revision, ..user });
+            auth.insert(&name, User { id, password_since: revision, ..user });
         }
         auth
     }
@@ -278,12 +297,15 @@ impl Auth {
         self.token_key = token_key.clone();
     }
 
-    /// Adds everything but the secrets. Each member of etcd 3.4 has hashed the passwords with its own salt.
+    /// Adds everything but the secrets. Visits all users and roles.
     pub fn hash_into(&self, hash: &mut RunningHash) {
-        hash.encoded(&(self.is_enabled, self.revision, &self.roles));
-        for (name, user) in self.users() {
-            hash.encoded(&(name, user.id, user.password_since, user.password_hash.is_some(), &user.roles));
-        }
+        hash.encoded(&(self.is_enabled, self.revision, self.roles().collect::<Vec<_>>()));
+        self.users().for_each(|(name, user)| hash.encoded(&comparable(name, user)));
+    }
+
+    /// Covers the same as [`Self::hash_into`], in constant time, but gives another hash.
+    pub(crate) fn hash_sum_into(&self, hash: &mut RunningHash) {
+        hash.encoded(&(self.is_enabled, self.revision, self.sum));
     }
 
     /// Bytes that users and roles count against the quota.
@@ -299,7 +321,7 @@ impl Auth {
 
     fn grants_of(&self, user: &User) -> Grants {
         let roles: Vec<_> =
-            user.roles.iter().filter_map(|name| Some(&self.roles.get(name)?.grants)).collect();
+            user.roles.iter().filter_map(|name| Some(&self.roles.get(name.as_str())?.grants)).collect();
         Grants::of_user(user.roles.contains(ROOT), &roles)
     }
 }

@@ -15,7 +15,7 @@ use crate::command::{
     MemberAttributes, OpReply, Reply, RequestError, Superseded, Txn, ValueForm, decode_stored,
 };
 use crate::history::{Begins, Chain, Loss, Mark, Outline, Point};
-use crate::kv::auth::{self, Auth, AuthChange};
+use crate::kv::auth::{self, Auth, AuthChange, Subjects};
 use crate::kv::lease::LeaseChange;
 use crate::kv::mvcc::KvHash;
 use crate::kv::mvcc::cost::{self, Older};
@@ -573,12 +573,20 @@ impl<R: StateReader> Applier<R> {
     fn change_auth(&mut self, change: &AuthChange) -> Result<Reply, ApplyError> {
         let before = Arc::clone(&self.auth);
         Arc::make_mut(&mut self.auth).change(change)?;
-        if self.import_check.is_some() {
+        let subjects = if self.import_check.is_some() {
             // Another member may have found the result of this entry in its database.
             self.auth = Arc::new(self.auth.as_imported());
+            Subjects::all(&before, &self.auth)
+        } else {
+            Subjects::of(change, &before)
+        };
+        auth::write_changed(&before, &self.auth, &subjects, &mut self.batch);
+        if self.chain == Chain::default() {
+            // An entry without a chain may be part of a digest that 0.1.0-rc.1 has stored at another member.
+            self.auth.hash_into(&mut self.digest);
+        } else {
+            self.auth.hash_sum_into(&mut self.digest);
         }
-        auth::write_changed(&before, &self.auth, &mut self.batch);
-        self.auth.hash_into(&mut self.digest);
         Ok(Reply::AuthChanged { revision: self.store.revision })
     }
 

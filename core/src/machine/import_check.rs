@@ -103,7 +103,7 @@ impl<R: StateReader> Applier<R> {
     fn begin(&mut self, token_key: &Bytes) -> u128 {
         let before = Arc::clone(&self.auth);
         Arc::make_mut(&mut self.auth).set_token_key(token_key);
-        auth::write_changed(&before, &self.auth, &mut self.batch);
+        auth::write_changed(&before, &self.auth, &auth::Subjects::default(), &mut self.batch);
         self.founders = self.configuration.as_ref().map_or(0, |members| members.peer_urls.len() as u64);
         tables::FOUNDERS.write(&self.founders, &mut self.batch);
         Arc::make_mut(&mut self.lineage).is_from_files = true;

@@ -5,7 +5,7 @@ use super::tables::{self, Applied};
 use crate::cluster::feature_level::{FeatureLevel, FeatureLevels};
 use crate::cluster::lineage::{Fork, Lineage};
 use crate::command::{Alarm, MemberAttributes};
-use crate::kv::auth::{Auth, write_changed};
+use crate::kv::auth::{Auth, Subjects, write_changed};
 use crate::kv::lease::Lease;
 use crate::kv::mvcc::{
     KeyValueRef, RunningHash, index::Version, index_log::IndexLog, row::Row, store::tombstone,
@@ -100,7 +100,8 @@ impl ImportWriter {
         for (key, row) in state.v2_rows {
             batch.put(Table::Meta, key.clone(), row.clone());
         }
-        write_changed(&Auth::default(), state.auth, batch);
+        let none = Auth::default();
+        write_changed(&none, state.auth, &Subjects::all(&none, state.auth), batch);
         if !state.quotas.is_empty() {
             Ledger::write_imported(state.quotas, batch);
             // An earlier release would ignore these rows, and accept writes that the other members reject.

@@ -5,9 +5,12 @@ use quorate_core::command::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, LeaseGrant, LeaseRevoke, Op, Put, Reply,
     RequestError, Txn,
 };
-use quorate_core::kv::auth::{AuthChange, AuthError, AuthRevision, Caller, Permission, PermissionKind};
+use quorate_core::consensus::Payload;
+use quorate_core::kv::auth::{Auth, AuthChange, AuthError, AuthRevision, Caller, Permission, PermissionKind};
 use quorate_core::machine::Machine;
 use quorate_core::types::{KeyRange, LeaseId, Revision};
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore as _, SeedableRng as _};
 
 const LEASE: LeaseId = LeaseId(7);
 
@@ -211,6 +214,71 @@ fn users_and_roles_survive_a_restart() {
     );
     assert_eq!(after.check_write(alice, &range("a", "b")), Ok(()));
     assert_eq!(after.check_read(alice, &range("b", "")), Err(AuthError::PermissionDenied));
+}
+
+/// A member whose log has a hash chain, after these changes.
+fn chained(changes: impl IntoIterator<Item = AuthChange>) -> Member {
+    let mut member = Member::new(10);
+    member.apply_payload(Payload::Begin(1));
+    changes.into_iter().for_each(|step| change(&mut member, Caller::Anonymous, step).unwrap());
+    member
+}
+
+/// Adds, changes and deletes users and roles, with few names, so that some changes fail.
+fn drawn_change(random: &mut ChaCha8Rng) -> AuthChange {
+    let [name, role, key] = [40, 4, 3].map(|count| (random.next_u32() % count).to_string());
+    match random.next_u32() % 16 {
+        0..4 => user(&name),
+        4..9 => role_of(&name, &role),
+        9 => AuthChange::DeleteUser { name },
+        10 => AuthChange::ChangePassword { name, password_hash: Some(key) },
+        11 => AuthChange::RevokeRole { user: name, role },
+        12 => AuthChange::AddRole { name: role },
+        13 => grant(&role, PermissionKind::Read, &key, ""),
+        14 => AuthChange::RevokePermission { role, range: range(&key, "") },
+        _ if key == "0" => AuthChange::DeleteRole { name: role },
+        _ => AuthChange::AddRole { name: role },
+    }
+}
+
+#[test]
+fn a_member_that_restarts_after_each_change_has_the_same_users_and_digest() {
+    let begin =
+        || chained([user("root"), role_of("root", "root"), AuthChange::Enable { token_key: "key".into() }]);
+    let (mut running, mut restarting) = (begin(), begin());
+    let root = caller(&running, "root");
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    for _ in 0..1_000 {
+        let step = drawn_change(&mut random);
+        assert_eq!(change(&mut running, root, step.clone()), change(&mut restarting, root, step.clone()));
+        restarting.persist();
+        restarting.machine = Machine::open(settings(limits(10)), restarting.store.clone()).unwrap();
+        let [one, other] = [&running, &restarting].map(|member| member.machine.view());
+        let access = |auth: &Auth| {
+            let reads = |id| ["0", "1", "2"].map(|key| auth.check_read(Caller::User(id), &range(key, "")));
+            auth.users()
+                .map(|(name, user)| (name.to_owned(), user.clone(), reads(user.id)))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(access(one.auth()), access(other.auth()), "after {step:?}");
+        assert!(one.auth().roles().eq(other.auth().roles()), "after {step:?}");
+        assert_eq!(
+            (one.auth().bytes(), one.digest()),
+            (other.auth().bytes(), other.digest()),
+            "after {step:?}"
+        );
+    }
+}
+
+#[test]
+fn the_digest_covers_the_names_of_users_and_the_permissions_of_roles() {
+    let digest = |name, key| {
+        let role = AuthChange::AddRole { name: "app".into() };
+        chained([user(name), role, grant("app", PermissionKind::Read, key, "")]).machine.view().digest()
+    };
+    assert_eq!(digest("alice", "a"), digest("alice", "a"));
+    assert_ne!(digest("alice", "a"), digest("bob", "a"));
+    assert_ne!(digest("alice", "a"), digest("alice", "b"));
 }
 
 #[test]

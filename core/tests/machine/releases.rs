@@ -4,6 +4,7 @@ use crate::member::{Member, delete, get, put, then};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, Compact, LeaseGrant, MemberAttributes, Op, Put,
 };
+use quorate_core::consensus::Payload;
 use quorate_core::kv::auth::{AuthChange, Caller, Permission, PermissionKind};
 use quorate_core::types::{KeyRange, LeaseId, MemberId, Revision};
 use quorate_core::v2;
@@ -13,7 +14,13 @@ use quorate_core::v2;
 /// docs/design/storage.md, "Upgrades".
 #[test]
 fn the_same_commands_give_the_same_digest_in_every_release() {
-    let mut member = Member::new(10);
+    insta::assert_snapshot!(digest_after_commands(Member::new(10)), @"1d48a57a725891e21d3f9406db7c2fbf");
+    let mut chained = Member::new(10);
+    chained.apply_payload(Payload::Begin(1));
+    insta::assert_snapshot!(digest_after_commands(chained), @"CHAINED");
+}
+
+fn digest_after_commands(mut member: Member) -> String {
     let write = v2::Write {
         value: "v".into(),
         is_directory: false,
@@ -59,6 +66,5 @@ fn the_same_commands_give_the_same_digest_in_every_release() {
     for command in commands.into_iter().chain(auth.map(Command::Auth)) {
         member.apply_for(Caller::Anonymous, &command).unwrap();
     }
-    let digest = member.machine.view().digest();
-    insta::assert_snapshot!(format!("{digest:032x}"), @"1d48a57a725891e21d3f9406db7c2fbf");
+    format!("{:032x}", member.machine.view().digest())
 }

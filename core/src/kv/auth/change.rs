@@ -3,7 +3,8 @@
 #![expect(missing_docs, reason = "the fields mean the same as in the requests of etcd's auth API")]
 
 use super::{
-    Account, Auth, AuthError, AuthRevision, Grants, Permission, ROOT, Role, User, UserId, role_bytes,
+    Account, Auth, AuthError, AuthRevision, Grants, Name, Permission, ROOT, Role, User, UserId, comparable,
+    role_bytes, summand,
 };
 use crate::types::KeyRange;
 use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
@@ -111,7 +112,7 @@ impl Auth {
         if name.is_empty() {
             return Err(AuthError::UserNameEmpty);
         }
-        if self.names.contains_key(name) {
+        if self.names.get(name).is_some() {
             return Err(AuthError::UserExists);
         }
         let since = self.next();
@@ -121,22 +122,38 @@ impl Auth {
             password_since: since,
             roles: BTreeSet::new(),
         };
-        self.insert(name.into(), user);
+        self.insert(name, user);
         Ok(true)
     }
 
     /// Adds a new or stored user.
-    pub(super) fn insert(&mut self, name: String, user: User) {
-        self.names.insert(name.clone(), user.id);
+    pub(super) fn insert(&mut self, name: &str, user: User) {
+        let name = Name::from(name);
+        self.names.insert(Arc::clone(&name), user.id);
         self.set_account(name, user);
     }
 
     /// Stores a user with the merged permissions of its roles.
-    fn set_account(&mut self, name: String, user: User) {
-        let account = Account { grants: self.grants_of(&user), name, user };
-        self.bytes += account.bytes();
-        let before = self.accounts.insert(account.user.id, Arc::new(account));
-        self.bytes -= before.map_or(0, |before| before.bytes());
+    fn set_account(&mut self, name: Name, user: User) {
+        let account = Arc::new(Account { grants: self.grants_of(&user), name, user });
+        let before = self.accounts.insert(account.user.id, Arc::clone(&account));
+        self.recount(account.user.id, before.as_deref(), Some(&account));
+    }
+
+    /// Updates everything that follows from the accounts, after the change of one.
+    fn recount(&mut self, id: UserId, before: Option<&Account>, after: Option<&Account>) {
+        let part = |account: &Account| summand(&comparable(&account.name, &account.user));
+        self.sum = self.sum.wrapping_add(after.map_or(0, part)).wrapping_sub(before.map_or(0, part));
+        self.bytes += after.map_or(0, Account::bytes);
+        self.bytes -= before.map_or(0, Account::bytes);
+        let none = BTreeSet::new();
+        let [old, new] = [before, after].map(|account| account.map_or(&none, |account| &account.user.roles));
+        for role in old.difference(new) {
+            self.holders.remove(&(role.as_str().into(), id));
+        }
+        for role in new.difference(old) {
+            self.holders.insert((role.as_str().into(), id), ());
+        }
     }
 
     fn delete_user(&mut self, name: &str) -> Result<bool, AuthError> {
@@ -144,9 +161,8 @@ impl Auth {
             return Err(AuthError::InvalidManagement);
         }
         let id = self.names.remove(name).ok_or(AuthError::UserNotFound)?;
-        if let Some(account) = self.accounts.remove(&id) {
-            self.bytes -= account.bytes();
-        }
+        let account: Option<Arc<Account>> = self.accounts.remove(&id);
+        self.recount(id, account.as_deref(), None);
         Ok(true)
     }
 
@@ -155,8 +171,7 @@ impl Auth {
         name: &str,
         edit: impl FnOnce(&mut User) -> Result<bool, AuthError>,
     ) -> Result<bool, AuthError> {
-        let id = *self.names.get(name).ok_or(AuthError::UserNotFound)?;
-        let mut user = self.accounts[&id].user.clone();
+        let mut user = self.user(name).ok_or(AuthError::UserNotFound)?.clone();
         let has_changed = edit(&mut user)?;
         if has_changed {
             self.set_account(name.into(), user);
@@ -165,11 +180,11 @@ impl Auth {
     }
 
     fn grant_role(&mut self, user: &str, role: &str) -> Result<bool, AuthError> {
-        if !self.names.contains_key(user) {
+        if self.names.get(user).is_none() {
             return Err(AuthError::UserNotFound);
         }
         // The role root needs no entry, because it has all permissions anyway.
-        if role != ROOT && !self.roles.contains_key(role) {
+        if role != ROOT && self.role(role).is_none() {
             return Err(AuthError::RoleNotFound);
         }
         self.edit(user, |user| Ok(user.roles.insert(role.into())))
@@ -189,7 +204,7 @@ impl Auth {
         if name.is_empty() {
             return Err(AuthError::RoleNameEmpty);
         }
-        if self.roles.contains_key(name) {
+        if self.role(name).is_some() {
             return Err(AuthError::RoleExists);
         }
         self.set_role(name, Vec::new());
@@ -202,8 +217,9 @@ impl Auth {
         }
         let role = self.roles.remove(name).ok_or(AuthError::RoleNotFound)?;
         self.bytes -= role_bytes(name, &role.permissions);
-        for (user, _) in self.holders(name) {
-            self.edit(&user, |user| Ok(user.roles.remove(name)))?;
+        self.sum = self.sum.wrapping_sub(summand(&(name, &role.permissions)));
+        for holder in self.holders(name) {
+            self.edit(&holder.name, |user| Ok(user.roles.remove(name)))?;
         }
         Ok(true)
     }
@@ -237,18 +253,21 @@ impl Auth {
     /// Adds or replaces a role, and updates the permissions of its users.
     pub(super) fn set_role(&mut self, name: &str, permissions: Vec<Permission>) {
         self.bytes += role_bytes(name, &permissions);
+        self.sum = self.sum.wrapping_add(summand(&(name, &permissions)));
         let role = Role { grants: Grants::of_role(&permissions), permissions };
-        let before = self.roles.insert(name.into(), Arc::new(role));
-        self.bytes -= before.map_or(0, |before| role_bytes(name, &before.permissions));
-        for (holder, id) in self.holders(name) {
-            let user = self.accounts[&id].user.clone();
-            self.set_account(holder, user);
+        if let Some(before) = self.roles.insert(name.into(), Arc::new(role)) {
+            self.bytes -= role_bytes(name, &before.permissions);
+            self.sum = self.sum.wrapping_sub(summand(&(name, &before.permissions)));
+        }
+        for holder in self.holders(name) {
+            self.set_account(Arc::clone(&holder.name), holder.user.clone());
         }
     }
 
-    fn holders(&self, role: &str) -> Vec<(String, UserId)> {
-        let holds = |id: &UserId| self.accounts[id].user.roles.contains(role);
-        self.names.iter().filter(|(_, id)| holds(id)).map(|(name, id)| (name.clone(), *id)).collect()
+    pub(super) fn holders(&self, role: &str) -> Vec<Arc<Account>> {
+        let from_first = self.holders.range(Some(&(role.into(), UserId(0))), None);
+        let of_role = from_first.take_while(|((name, _), ())| **name == *role);
+        of_role.filter_map(|((_, id), ())| self.accounts.get(id).cloned()).collect()
     }
 }
 

@@ -7,6 +7,7 @@
 //! [`BTree`] leaves the layout of entries to its [`Leaf`]. [`Tree`] is the ordinary map with keys and values;
 //! the index of keys has packed leaves.
 
+mod get_each;
 mod leaves;
 mod map;
 mod range;
@@ -97,6 +98,14 @@ pub trait Leaf: Clone + Default {
     /// Adds the entries of the next leaf.
     fn append(&mut self, next: &Self);
     fn remove(&mut self, entries: ops::Range<usize>);
+    /// Loads the leaf itself into the cache, for [`BTree::get_each`]. The result has no meaning.
+    fn touch_head(&self) -> usize {
+        self.len()
+    }
+    /// As [`Self::touch_head`], for the memory to which the leaf points.
+    fn touch_entries(&self) -> usize {
+        0
+    }
     /// Panics if the layout is inconsistent.
     fn check_invariants(&self) {}
 }
@@ -172,6 +181,8 @@ impl<L: Leaf> fmt::Debug for BTree<L> {
 }
 
 impl<L: Leaf> BTree<L> {
+    pub const EMPTY: Self = Self { root: None };
+
     /// Builds a tree from leaves in ascending key order. No leaf may be empty.
     #[must_use]
     pub fn from_leaves(leaves: impl IntoIterator<Item = Arc<L>>) -> Self {
