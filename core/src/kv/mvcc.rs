@@ -54,6 +54,7 @@ pub(crate) mod revision_id;
 #[cfg(feature = "test-hooks")]
 mod rot;
 pub(crate) mod row;
+pub(crate) mod scan;
 pub(crate) mod scrub;
 pub(crate) mod sort;
 pub(crate) mod stop;

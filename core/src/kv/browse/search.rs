@@ -9,7 +9,8 @@ use crate::command::RequestError;
 use crate::kv::auth::Interval;
 use crate::kv::mvcc::EventKind;
 use crate::kv::mvcc::row::KeyValueRef;
-use crate::kv::mvcc::store::{Found, Scanned, Store};
+use crate::kv::mvcc::scan::Scanned;
+use crate::kv::mvcc::store::{Found, Store};
 use crate::machine::View;
 use crate::storage::{ReadFailed, StateReader};
 use crate::types::{Revision, RevisionId};
@@ -167,7 +168,7 @@ impl<R: StateReader> Search<'_, R> {
     fn revisions(&mut self, from: RevisionId) -> Next {
         let store = self.store;
         let mut next = None;
-        store.scan(from, |Scanned { id, bytes, change }| {
+        store.scan(from, |Scanned { id, bytes, change, .. }| {
             if id.main > self.revision {
                 return ControlFlow::Break(());
             }

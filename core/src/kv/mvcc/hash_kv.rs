@@ -117,22 +117,27 @@ impl HashWalk {
         next: Option<RevisionId>,
         limit: &mut usize,
     ) -> Option<RevisionId> {
-        if next.is_none() {
-            let part = |version: Option<Version>| version.map_or(0, |version| part_of(key, &version));
-            let before = record.live_at(self.compacted);
-            let after = record.live_at(self.revision);
-            if before != after {
-                self.difference = self.difference.wrapping_add(part(after)).wrapping_sub(part(before));
+        let after = record.live_at(self.revision);
+        if next.is_none()
+            && let Some(before) = record.live_at(self.compacted)
+        {
+            let part = part_of(key, &before);
+            if Some(before) != after {
+                self.difference = self.difference.wrapping_sub(part);
             }
-            if before.is_some() && !self.is_continued {
-                self.kept = self.kept.wrapping_add(part(before));
+            if !self.is_continued {
+                self.kept = self.kept.wrapping_add(part);
                 self.versions += 1;
             }
         }
         let from = next.unwrap_or(first_of(self.compacted.next()));
         let mut changes = record.versions_from(from).take_while(|version| version.id.main <= self.revision);
         for (number, version) in changes.by_ref().take(*limit + 1).enumerate() {
-            self.changes = self.changes.wrapping_add(part_of(key, &version));
+            let part = part_of(key, &version);
+            self.changes = self.changes.wrapping_add(part);
+            if Some(version) == after {
+                self.difference = self.difference.wrapping_add(part);
+            }
             self.versions += 1;
             *limit -= usize::from(number > 0);
         }

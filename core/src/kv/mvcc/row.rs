@@ -168,6 +168,11 @@ impl Row {
         1 + (version.length - version.saved) as usize
     }
 
+    /// The same row in an allocation of its own.
+    pub fn copied(&self) -> Self {
+        Self(Bytes::copy_from_slice(&self.0))
+    }
+
     pub fn into_stored(self) -> Bytes {
         self.0
     }

@@ -3,8 +3,10 @@
 
 use super::hash_kv::{HashWalk, folded, part_of};
 use super::index::Version;
+use super::meter::ROW_WORK_BYTES;
+use super::scan::Scanned;
 use super::stop::Stop;
-use super::store::{Scanned, Store};
+use super::store::Store;
 use super::{KvHash, Meter};
 use crate::storage::compression::Value;
 use crate::storage::{ReadFailed, StateReader};
@@ -77,7 +79,7 @@ impl<R: StateReader> Scrub<R> {
         let compacted = store.compact_revision;
         let mut visited = 0;
         let mut next = None;
-        store.scan(from, |Scanned { id, bytes, change }| {
+        store.scan(from, |Scanned { id, bytes, change, version }| {
             if id.main > self.revision() || visited >= limit {
                 next = Some(id).filter(|id| id.main <= self.revision());
                 return ControlFlow::Break(());
@@ -85,9 +87,10 @@ impl<R: StateReader> Scrub<R> {
             visited += 1 + bytes / ROW_BYTES;
             self.bytes += bytes;
             if let Some(fields) = change.as_ref().map(|(_, kv)| kv.fields())
-                && (id.main != compacted || store.is_read_at_compaction(id, fields.key))
+                && (id.main != compacted || store.is_read_at_compaction(id, store.index.get(fields.key)))
             {
-                let version = Version::of(&fields, Value::Plain(fields.value), id.sub);
+                let version =
+                    version.unwrap_or_else(|| Version::of(&fields, Value::Plain(fields.value), id.sub));
                 self.sum = self.sum.wrapping_add(part_of(fields.key, &version));
                 self.versions += 1;
             }
@@ -106,7 +109,9 @@ pub(crate) async fn hash_kv<R: StateReader>(
     const STEP_ROWS: usize = 256;
     let mut scrub = Scrub::new(store.clone(), revision)?;
     loop {
-        meter.spend((knob!(STEP_ROWS, 3) * ROW_BYTES) as u64).await;
+        // Rows in their order cost a quarter of a single read. Their size is known only after a step.
+        let bytes = core::mem::take(&mut scrub.bytes) as u64;
+        meter.spend(knob!(STEP_ROWS, 3) as u64 * ROW_WORK_BYTES / 4 + bytes).await;
         if let Some(hash) = scrub.advance(knob!(STEP_ROWS, 3))? {
             return Ok(hash);
         }

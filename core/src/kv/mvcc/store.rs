@@ -65,16 +65,6 @@ pub(crate) type Found<'a> = (KeyRecord<'a>, Version);
 /// A change that was just made: its version in the index, and its row for the state store.
 pub(crate) type Written = (Version, Row);
 
-/// A row of the revision table that [`Store::scan`] has read.
-#[derive(Debug)]
-pub(crate) struct Scanned {
-    pub id: RevisionId,
-    /// The bytes that were read or decompressed for it.
-    pub bytes: usize,
-    /// `None` for garbage.
-    pub change: Option<(EventKind, EncodedKeyValue)>,
-}
-
 impl<R: StateReader> Store<R> {
     pub fn new(reader: R) -> Self {
         Self {
@@ -318,14 +308,16 @@ impl<R: StateReader> Store<R> {
     /// As [`Self::row`], for a version in the index whose key is not known.
     pub fn row_of(&self, id: RevisionId) -> Result<EncodedKeyValue, ReadFailed> {
         let row = self.cached.get(&id).cloned().map_or_else(|| self.stored_row(id), Ok)?;
-        self.event(id, row, &mut None)?.kv.into_plain().ok_or_else(|| damaged(id))
+        self.plain_checked(id, row)
     }
 
     /// Whether a stored row agrees with the index, and its value with its checksum.
     pub fn is_intact(&self, id: RevisionId, row: Row) -> bool {
         match row.piece_keys() {
-            Some(keys) => self.visit_piece((id, row.key(), keys), id, |_| Ok(ControlFlow::Break(()))).is_ok(),
-            None => self.event(id, row, &mut None).is_ok_and(|event| event.kv.into_plain().is_some()),
+            Some(keys) => {
+                self.visit_piece((id, row.key(), keys), id, |_, _| Ok(ControlFlow::Break(()))).is_ok()
+            }
+            None => self.plain_checked(id, row).is_ok(),
         }
     }
 
@@ -399,135 +391,24 @@ impl<R: StateReader> Store<R> {
         Ok(rows)
     }
 
-    /// Visits the changes from `start` on, in order, until `visit` breaks. Revisions of which this member has
-    /// removed a change are left out. Returns `false` if that turns out only within a revision.
-    ///
-    /// Each event owns its bytes, because watchers may hold events for long, and a slice of a larger read
-    /// would keep all of it in memory.
-    pub fn events(
-        &self,
-        start: RevisionId,
-        mut visit: impl FnMut(Event) -> ControlFlow<()>,
-    ) -> Result<bool, ReadFailed> {
-        let first_cached =
-            if self.cached_from.sub == 0 { self.cached_from.main } else { self.cached_from.main.next() };
-        let start = start.max(first_of(first_cached.min(self.complete_from)));
-        let mut is_complete = true;
-        self.scan_complete_from(start, start.main, |_, _, event| {
-            is_complete = event.is_some();
-            Ok(event.map_or(ControlFlow::Break(()), &mut visit))
-        })?;
-        Ok(is_complete)
-    }
-
-    /// Visits the rows from `start` on in order, until `visit` breaks. A row before the compact revision is
-    /// garbage unless a read at the compact revision returns it.
-    pub fn scan(
-        &self,
-        start: RevisionId,
-        mut visit: impl FnMut(Scanned) -> ControlFlow<()>,
-    ) -> Result<(), ReadFailed> {
-        self.scan_complete_from(start, self.compact_revision, |id, bytes, event| {
-            let Some(Event { kind, kv, .. }) = event else {
-                return Ok(visit(Scanned { id, bytes, change: None }));
-            };
-            let kv = kv.into_plain().ok_or_else(|| damaged(id))?;
-            Ok(visit(Scanned { id, bytes: kv.0.len(), change: Some((kind, kv)) }))
-        })
-    }
-
-    /// Visits the id, the stored size and the event of each row from `start` on. Garbage has no event. From the
-    /// revision `complete` on, only a piece whose keys have left the index is garbage.
-    fn scan_complete_from(
-        &self,
-        start: RevisionId,
-        complete: Revision,
-        mut visit: impl FnMut(RevisionId, usize, Option<Event>) -> Result<ControlFlow<()>, ReadFailed>,
-    ) -> Result<(), ReadFailed> {
-        let mut last = None;
-        let mut visit = |id: RevisionId, row: Row| match row.piece_keys() {
-            Some(keys) if id.main >= complete.max(self.complete_from) => {
-                self.visit_piece((id, row.key(), keys), start, |event| visit(event.id, 0, Some(event)))
-            }
-            None if id.main >= complete || self.is_read_at_compaction(id, row.key()) => {
-                visit(id, row.len(), Some(self.event(id, row, &mut last)?))
-            }
-            _ => visit(id, row.len(), None),
-        };
-        // Negative revisions have no changes, but their encoded keys would sort last.
-        let start = start.max(first_of(Revision(0)));
-        if start < self.cached_from {
-            let mut flow = Ok(ControlFlow::Continue(()));
-            let from = revision_key(start);
-            let to = revision_key(self.cached_from);
-            self.reader.scan(Table::Revisions, &from, &to, &mut |key, stored| {
-                let row = parse_revision_key(key).zip(Row::parse(Bytes::copy_from_slice(&stored)));
-                let malformed =
-                    || ReadFailed::Damaged(format!("malformed row {key:?} in the table of revisions"));
-                flow = row.ok_or_else(malformed).and_then(|(id, row)| visit(id, row));
-                *flow.as_ref().unwrap_or(&ControlFlow::Break(()))
-            })?;
-            if flow?.is_break() {
-                return Ok(());
-            }
-        }
-        for (id, row) in self.cached.range(Some(&start), None) {
-            if visit(*id, row.clone())?.is_break() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Visits the tombstones from `start` on of the piece whose row has this id, first key and number of keys.
-    fn visit_piece(
-        &self,
-        (last, first_key, keys): (RevisionId, &[u8], i64),
-        start: RevisionId,
-        mut visit: impl FnMut(Event) -> Result<ControlFlow<()>, ReadFailed>,
-    ) -> Result<ControlFlow<()>, ReadFailed> {
-        let sub = u32::try_from(keys).ok().and_then(|keys| last.sub.checked_sub(keys.checked_sub(1)?));
-        let mut id = RevisionId { sub: sub.ok_or_else(|| damaged(last))?, ..last };
-        let mut key = Vec::new();
-        for record in self.index.range(Some(first_key), None) {
-            if !record.version(id).is_some_and(|version| version.is_tombstone()) {
-                continue;
-            }
-            let mut flow = ControlFlow::Continue(());
-            if id >= start {
-                let kv = Row::delete(record.key_in(&mut key), id.main).into_kv();
-                flow = visit(Event { id, kind: EventKind::Delete, key: kv.key(), kv })?;
-            }
-            if flow.is_break() || id == last {
-                return Ok(flow);
-            }
-            id.sub += 1;
-        }
-        Err(damaged(last))
-    }
-
-    /// `last` remembers the key of the previous row, because keys that are written together are often neighbours.
-    fn event<'a>(
-        &'a self,
+    /// Compares a row from the disk with the index. `record` is that of its key.
+    pub(super) fn compare(
         id: RevisionId,
-        mut row: Row,
-        last: &mut Option<KeyRecord<'a>>,
-    ) -> Result<Event, ReadFailed> {
-        let kind = if row.is_delete() { EventKind::Delete } else { EventKind::Put };
-        if id < self.cached_from {
-            let key = row.key();
-            *last = last.and_then(|last| last.neighbour(key)).or_else(|| self.index.get(key));
-            let record = last.ok_or_else(|| damaged(id))?;
-            row = checked(row, record, &record.version(id).ok_or_else(|| damaged(id))?)?;
-        }
-        let kv = row.into_kv();
-        Ok(Event { id, kind, key: kv.key(), kv })
+        row: Row,
+        record: Option<KeyRecord<'_>>,
+    ) -> Result<Written, ReadFailed> {
+        let found = record.and_then(|record| Some((record, record.version(id)?)));
+        let (record, version) = found.ok_or_else(|| damaged(id))?;
+        Ok((version, checked(row, record, &version)?))
     }
 
-    /// Whether a read of `key` at the compact revision returns the version `id`.
-    pub fn is_read_at_compaction(&self, id: RevisionId, key: &[u8]) -> bool {
-        let read = self.index.get(key).and_then(|record| record.live_at(self.compact_revision));
-        read.is_some_and(|read| read.id == id)
+    /// The key-value of a row from the memory or the disk.
+    fn plain_checked(&self, id: RevisionId, mut row: Row) -> Result<EncodedKeyValue, ReadFailed> {
+        if id < self.cached_from {
+            let record = self.index.get(row.key());
+            (_, row) = Self::compare(id, row, record)?;
+        }
+        plain(id, row)
     }
 
     /// Panics if the index contradicts itself or the cached rows. Visits everything.
@@ -588,11 +469,11 @@ fn checked(row: Row, record: KeyRecord<'_>, version: &Version) -> Result<Row, Re
     Ok(if fields.lease == stored.lease { row } else { Row::put(&fields, value) })
 }
 
-fn plain(id: RevisionId, row: Row) -> Result<EncodedKeyValue, ReadFailed> {
+pub(super) fn plain(id: RevisionId, row: Row) -> Result<EncodedKeyValue, ReadFailed> {
     row.into_kv().into_plain().ok_or_else(|| damaged(id))
 }
 
-fn damaged(id: RevisionId) -> ReadFailed {
+pub(super) fn damaged(id: RevisionId) -> ReadFailed {
     ReadFailed::Damaged(format!("the row of revision {id} is malformed or differs from the index"))
 }
 

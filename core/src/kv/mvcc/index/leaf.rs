@@ -39,6 +39,7 @@ const RUN_BYTES_MAX: usize = 96;
 const SPARE_BYTES: usize = 32;
 /// The part of the inner nodes that belongs to one leaf.
 const PARENT_BYTES: usize = 200;
+const CACHE_LINE_BYTES: usize = 64;
 /// The memory of a leaf without keys.
 const FIXED_BYTES: usize = size_of::<PackedLeaf>() + PARENT_BYTES + SPARE_BYTES;
 
@@ -129,11 +130,6 @@ impl<'a> KeyRecord<'a> {
     pub fn cmp_key(self, other: &[u8]) -> Ordering {
         let prefix = self.leaf.prefix();
         other.strip_prefix(prefix).map_or_else(|| prefix.cmp(other), |rest| self.suffix().cmp(rest))
-    }
-
-    /// Another key, if it is in the same leaf. That saves a descent.
-    pub fn neighbour(self, key: &[u8]) -> Option<Self> {
-        Some(Self { at: self.leaf.search(key).ok()?, ..self })
     }
 
     /// The newest version or tombstone.
@@ -473,6 +469,15 @@ impl Leaf for PackedLeaf {
 
     fn entry(&self, at: usize) -> KeyRecord<'_> {
         KeyRecord { leaf: self, at }
+    }
+
+    fn touch_head(&self) -> usize {
+        let slots = self.slots.iter().step_by(CACHE_LINE_BYTES / size_of::<Slot>());
+        self.len() + self.bytes.len() + slots.map(|slot| usize::from(slot.end)).sum::<usize>()
+    }
+
+    fn touch_entries(&self) -> usize {
+        self.bytes.iter().step_by(CACHE_LINE_BYTES).copied().map(usize::from).sum()
     }
 
     fn key(&self, at: usize) -> Bound {

@@ -201,6 +201,10 @@ impl Both {
 
     fn compare_interval(&self, start: &[u8], end: Option<&[u8]>) {
         assert_eq!(self.index.get(start).is_some(), self.model.contains_key(start));
+        let wanted: Vec<&[u8]> =
+            self.model.keys().rev().map(|key| &key[..]).chain([start]).chain(end).collect();
+        let found = self.index.get_each(&wanted).into_iter().map(|record| record.map(KeyRecord::key));
+        assert!(found.eq(wanted.iter().map(|key| self.model.contains_key(*key).then(|| Key::from(*key)))));
         let orders = self.index.records().map(|record| record.cmp_key(start));
         assert!(orders.eq(self.model.keys().map(|key| key[..].cmp(start))));
         let expected = || self.model.iter().filter(|(key, _)| is_within(key, start, end));
