@@ -191,7 +191,7 @@ struct Store {
 impl Store {
     fn write(&mut self, batch: WriteBatch) -> Result<(), String> {
         let bytes = batch.bytes as u64;
-        let stored = self.receiver.store(IMPORTED_STATE, batch);
+        let stored = self.receiver.ingest(IMPORTED_STATE, batch);
         let stored = stored.map_err(|error| StorageError::Rows(self.root.clone(), error));
         stored.map_err(|error| crate::full_text(self.error.insert(error)))?;
         self.written += bytes;
@@ -256,16 +256,6 @@ impl<'a> Import<'a> {
         self.store.written
     }
 
-    /// Syncs the rows that were taken so far, so that [`Self::finish`] has less to write.
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub fn sync(&mut self) -> Result<()> {
-        let Self { importer, store, .. } = self;
-        importer.flush(&mut |batch| store.write(batch)).map_err(StorageError::Import)?;
-        store.receiver.sync(IMPORTED_STATE).map(drop).map_err(StorageError::State)
-    }
-
     /// Writes everything except keys as it is at the end, and then the log.
     ///
     /// # Errors
@@ -309,7 +299,7 @@ fn write_log(
     let cipher = directory.data_key().map(|key| key as Arc<dyn Cipher>);
     let mut log =
         Planner::bootstrap_encrypted(identity, Vec::new(), WalSettings::default(), random(), cipher);
-    log.planner.install(after.unwrap_or(to.applied), IMPORTED_STATE);
+    log.planner.install_imported(after.unwrap_or(to.applied), IMPORTED_STATE);
     let last = entries.last().map_or(to.applied, |entry| entry.id);
     log.planner
         .append(&Record::HardState { term: term.max(last.term), vote: vote.filter(|_| term >= last.term) });

@@ -28,8 +28,8 @@ use quorate_core::types::{LeaseId, LogId, MemberId, Revision, RevisionId};
 
 /// Revisions of a file are below this number, so a restore can add a bump without an overflow.
 const REVISION_END: i64 = 1 << 62;
-/// Bytes of rows in one batch for the state store.
-const BATCH_BYTES: usize = 2 << 20;
+/// Bytes of rows in one batch for the state store. Each batch becomes a file, which costs several syncs.
+const BATCH_BYTES: usize = 8 << 20;
 
 /// The result of importing the keys of a database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

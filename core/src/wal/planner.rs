@@ -261,10 +261,18 @@ impl Planner {
     /// Voids the whole log, which continues after `last` in a new segment. All earlier segments are released
     /// at once, because one of them may be damaged.
     pub fn install(&mut self, last: impl Into<Mark>, state: StateNumber) {
-        let last = last.into();
+        self.install_in(u64::MAX, last.into(), state);
+    }
+
+    /// As [`Self::install`], for the new log of an imported state. Its segment is as short as a first one.
+    pub fn install_imported(&mut self, last: LogId, state: StateNumber) {
+        self.install_in(FIRST_SEGMENT_BYTES, last.into(), state);
+    }
+
+    fn install_in(&mut self, segment_bytes_max: u64, last: Mark, state: StateNumber) {
         assert!(state > self.state.state, "state {state} after state {}", self.state.state);
         self.append(&Record::Install { last, state });
-        self.begin_segment(0);
+        self.begin_segment_of(segment_bytes_max, 0);
         self.release(last.index);
     }
 

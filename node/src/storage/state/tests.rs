@@ -107,6 +107,40 @@ fn synced_rows_are_there_after_reopening() {
 }
 
 #[test]
+fn ingested_values_bypass_the_journal_and_precede_later_rows() {
+    let directory = tempfile::tempdir().unwrap();
+    let open = || StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
+    let batch = |revisions: std::ops::Range<i64>| {
+        let mut batch = WriteBatch::default();
+        for main in revisions {
+            batch.put(
+                Table::Revisions,
+                Bytes::copy_from_slice(&revision_key(id(main))),
+                vec![7; 10_000].into(),
+            );
+        }
+        batch.put(Table::Meta, "applied".into(), "1".into());
+        batch
+    };
+    let mut writer = writer::StateWriter::new(open()).unwrap();
+    writer.ingest(batch(2..50)).unwrap();
+    writer.ingest(batch(50..100)).unwrap();
+    assert!(writer.ingest(batch(99..101)).unwrap_err().to_string().contains("cannot be appended"));
+    writer.sync().unwrap();
+    assert!(writer.store.marks.mark().offset < 10_000, "the journal has a value");
+    drop(writer);
+    let mut host = Host::open(directory.path());
+    host.commit(&[(Table::Revisions, &revision_key(id(100)), Some(b"row"))]);
+    host.sync();
+    host.persister.close();
+    let reader = open().reader();
+    let expected: Vec<_> = (2..=100).map(|main| revision_key(id(main)).to_vec()).collect();
+    assert_eq!(keys(&reader, Table::Revisions, b"", b""), expected);
+    assert_eq!(reader.get(Table::Revisions, &revision_key(id(50))).unwrap().unwrap(), vec![7; 10_000]);
+    assert_eq!(reader.get(Table::Meta, b"applied").unwrap().unwrap(), "1");
+}
+
+#[test]
 fn a_reader_sees_no_later_changes() {
     let directory = tempfile::tempdir().unwrap();
     let mut host = Host::open(directory.path());

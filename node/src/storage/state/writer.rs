@@ -98,10 +98,7 @@ impl StateWriter {
                     self.last_keys[table as usize] = key;
                 }
                 RowOp::Put { table, key, .. } | RowOp::Delete { table, key } => {
-                    let key = key.escape_ascii();
-                    return Err(StateError::Failed(format!(
-                        "row {key} cannot be appended to the table {table:?}"
-                    )));
+                    return Err(misplaced(table, &key));
                 }
             }
         }
@@ -133,6 +130,31 @@ impl StateWriter {
             revisions.begin_flush(database)?;
         }
         Ok(number)
+    }
+
+    /// Writes the values of a batch into one new file, and then its other rows as usual. That spares the journal and
+    /// the memtable, but is not atomic. So it is only for a store that is deleted unless all writes succeed, and
+    /// that has got all its values in this way.
+    pub fn ingest(&mut self, mut batch: WriteBatch) -> Result<(), StateError> {
+        let is_value = |row: &mut RowOp| matches!(row, RowOp::Put { table: Table::Revisions, .. });
+        let values: Vec<RowOp> = batch.rows.extract_if(.., is_value).collect();
+        if !values.is_empty() {
+            let keyspaces = &self.store.keyspaces;
+            let number = self.store.files.get_mut().update(keyspaces).next_number();
+            let last = &mut self.last_keys[Table::Revisions as usize];
+            cleaner::write_part(keyspaces, number, |write| {
+                values.into_iter().try_for_each(|row| match row {
+                    RowOp::Put { table, key, value } if follows(table, last, &key) => {
+                        *last = key;
+                        write(last, keyspaces.seal(table, last, value))
+                    }
+                    RowOp::Put { table, key, .. } | RowOp::Delete { table, key } => {
+                        Err(misplaced(table, &key))
+                    }
+                })
+            })?;
+        }
+        self.write(self.written, batch).map(drop)
     }
 
     pub fn sync(&mut self) -> Result<BatchNumber, StateError> {
@@ -197,6 +219,10 @@ impl StateWriter {
 /// Whether a row may be appended after the key `last`. A received snapshot can have any rows.
 fn follows(table: Table, last: &[u8], key: &[u8]) -> bool {
     key > last && key.len() == if table == Table::Revisions { parts::KEY_BYTES } else { size_of::<u64>() }
+}
+
+fn misplaced(table: Table, key: &[u8]) -> StateError {
+    StateError::Failed(format!("row {} cannot be appended to the table {table:?}", key.escape_ascii()))
 }
 
 /// A key with its new value; `None` deletes it.

@@ -104,6 +104,14 @@ fn a_check_finds_damage_and_changes_nothing() {
 }
 
 #[test]
+fn an_import_fills_no_long_segment_with_zeros() {
+    let home = tempfile::tempdir().unwrap();
+    import_keys(home.path());
+    let segments = content(DataDir::open(home.path(), None).unwrap().wal());
+    assert!(segments.values().map(Vec::len).sum::<usize>() <= 2 << 20, "{:?}", segments.keys());
+}
+
+#[test]
 fn a_member_continues_alone_only_once() {
     let home = tempfile::tempdir().unwrap();
     start_and_stop(home.path());
