@@ -258,7 +258,7 @@ async fn bad_input_gets_an_error_and_changes_no_backup() -> Result<()> {
     }
     restore("cut")?.wait_failure(&["/snapshot-", "is missing or damaged"]).await?;
     let keep_newest = || s3.quorate("writer", &format!("{} --retention=0", backup(&cluster, URL)));
-    keep_newest()?.wait_success().await?;
+    assert_contains(&keep_newest()?.wait_success().await?, &["continuing in a new folder"]);
     restore("cut")?.wait_success().await?;
     let (damaged, readable): (Vec<_>, Vec<_>) = list()?.into_iter().partition(|key| objects.contains(key));
     assert_eq!(damaged, objects, "a folder that cannot be compared stays");

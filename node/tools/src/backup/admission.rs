@@ -277,7 +277,14 @@ impl Backup<'_> {
             match if has_only_id { self.has_saved_keys(member, own.clone()).await? } else { None } {
                 Some(true) => {}
                 Some(false) => decision = Err(Refusal::Disputed),
-                None => continues = false,
+                None => {
+                    let folder = self.store.show(own.folder);
+                    report(format_args!(
+                        "cannot compare the cluster with the data in {folder}; continuing in a new folder. The \
+                         retention keeps the old one: delete it when you no longer need it"
+                    ));
+                    continues = false;
+                }
             }
         }
         if let (Err(Refusal::WentBack), Some(((rival, _), history))) = (decision, trail) {

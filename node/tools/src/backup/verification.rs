@@ -67,11 +67,20 @@ impl Backup<'_> {
         }
     }
 
-    /// The cluster's hash of its keys at a revision, or at the newest one if it is 0.
+    /// The cluster's hash of its keys at a revision.
     async fn hash(&self, folder: Folder, revision: Revision) -> Result<HashKvResponse> {
         let ask = async |channel: Channel| {
-            cluster::revision_of(channel.clone(), folder.lineage).await?;
-            MaintenanceClient::new(channel).hash_kv(HashKvRequest { revision: revision.0 }).await
+            let newest = cluster::revision_of(channel.clone(), folder.lineage).await?;
+            let mut client = MaintenanceClient::new(channel);
+            // For a compacted revision, the cluster returns the hash of the data from before the compaction. A request
+            // without a revision returns the hash of the present data.
+            if newest == revision {
+                let present = client.hash_kv(HashKvRequest { revision: 0 }).await?;
+                if present.get_ref().header.as_ref().is_some_and(|header| header.revision == revision.0) {
+                    return Ok(present);
+                }
+            }
+            client.hash_kv(HashKvRequest { revision: revision.0 }).await
         };
         let response = self.client.ask_within(HASH_LIMIT, ask).await;
         response.map(Response::into_inner).map_err(|status| anyhow!("HashKV: {}", status.message()))
@@ -82,26 +91,18 @@ impl Backup<'_> {
         let history = self.with_store(move |store| store.history(folder)).await?;
         let snapshot = *history.snapshots.last().context("the backup has no snapshot")?;
         let revision = history.last();
-        let mut expected = self.hash(folder, revision).await?;
-        let newest = expected.header.as_ref().map_or(0, |header| header.revision);
-        if newest == revision.0 {
-            // If this revision was compacted, the cluster has returned the hash of the data from before the
-            // compaction. A request without a revision returns the hash of the present data.
-            let present = self.hash(folder, Revision(0)).await?;
-            if present.header.as_ref().is_some_and(|header| header.revision == revision.0) {
-                expected = present;
-            }
-        }
+        let expected = self.hash(folder, revision).await?;
         self.progress.borrow_mut().is_verifying = true;
         self.publish();
         let tried = self.with_store(move |store| {
             // An older snapshot must not hide damage of this one.
+            let is_etcd = store.origin(&history)?.identity.is_etcd;
             let newest = History { snapshots: vec![snapshot], ..history };
             let source = select(Need::Everything, store, &[newest], Moment::Newest, None)?;
             // With a fixed name, the next trial deletes the files that a crash has left.
             let name = format!("quorate-trial-{:x}", xxh3_64(store.location.as_bytes()));
             let unfinished = Unfinished::within(&store.work_dir, None, &name);
-            let tried = try_restore(source, store.key_file.as_deref(), &unfinished, &expected);
+            let tried = try_restore(source, store.key_file.as_deref(), &unfinished, &expected, is_etcd);
             unfinished.remove()?;
             tried
         });
@@ -127,6 +128,7 @@ fn try_restore(
     key_file: Option<&Path>,
     unfinished: &Unfinished,
     expected: &HashKvResponse,
+    is_etcd: bool,
 ) -> Result<()> {
     let revision = source.revision();
     let directory = unfinished.create(key_file)?;
@@ -158,11 +160,17 @@ fn try_restore(
         );
     }
     let read = |error| anyhow!("cannot read the restored state ({error:?})");
-    // The cluster may be etcd or Quorate, which compute different hashes, so both are accepted.
+    // etcd and Quorate compute different hashes, and during a switch either may answer. Each hash reads all values, so
+    // that of the backup's source comes first.
+    let is_of_quorate = || anyhow::Ok(view.hash_of_quorate(compacted).map_err(read)? == expected.hash);
+    let is_of_etcd = || {
+        anyhow::Ok(
+            hash_of_etcd(&view, compacted, restored.keys.placeholder).map_err(read)? == expected.hash
+                || hash_of_empty_etcd(&view, compacted).map_err(read)? == expected.hash,
+        )
+    };
     ensure!(
-        hash_of_etcd(&view, compacted, restored.keys.placeholder).map_err(read)? == expected.hash
-            || view.hash_of_quorate(compacted).map_err(read)? == expected.hash
-            || hash_of_empty_etcd(&view, compacted).map_err(read)? == expected.hash,
+        if is_etcd { is_of_etcd()? || is_of_quorate()? } else { is_of_quorate()? || is_of_etcd()? },
         "the restored data differs from that of the cluster (HashKV at revision {revision}): compare the \
          members with `quorate endpoint hashkv --cluster`"
     );
