@@ -58,6 +58,23 @@ pub fn cause(status: &Status) -> String {
     status.source().map_or_else(|| status.message().to_owned(), root_cause)
 }
 
+/// Describes the last error of a call that no member has answered.
+pub fn last_error(address: &str, status: &Status) -> String {
+    // With TLS 1.3, a member checks the client's certificate after the client has finished its handshake. The
+    // client then notices either the alert or only the end of the connection.
+    const REJECTIONS: [&str; 4] =
+        ["received fatal alert", "connection closed", "Connection reset", "Broken pipe"];
+    let cause = cause(status);
+    let may_be_rejected =
+        address.starts_with("https:") && REJECTIONS.iter().any(|text| cause.starts_with(text));
+    let advice = if may_be_rejected {
+        "; the member may require a client certificate or reject this one, and then logs the reason"
+    } else {
+        ""
+    };
+    format!("last error from {address}: {cause}{advice}")
+}
+
 /// Fails with a temporary error if a member does not answer within `limit`.
 pub async fn within<T>(
     limit: Duration,
@@ -73,4 +90,19 @@ pub fn requiring_leader<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.metadata_mut().insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
     request
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lost_tls_connection_points_to_the_certificate() {
+        let has_advice =
+            |address, error| last_error(address, &Status::unavailable(error)).contains("certificate");
+        assert!(has_advice("https://a:1", "connection closed"));
+        assert!(has_advice("https://a:1", "received fatal alert: UnknownCA"));
+        assert!(!has_advice("https://a:1", "Connection refused (os error 111)"));
+        assert!(!has_advice("http://a:1", "connection closed"));
+    }
 }

@@ -234,8 +234,9 @@ impl Members {
         let (address, error) = (self.member(number).0.clone(), cause(status));
         if began.elapsed() >= *patience {
             return Err(Status::unavailable(format!(
-                "no member answered for {} s ({patience_name}); last error from {address}: {error}",
-                patience.as_secs()
+                "no member answered for {} s ({patience_name}); {}",
+                patience.as_secs(),
+                super::last_error(&address, status)
             )));
         }
         let mut state = self.state();

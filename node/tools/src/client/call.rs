@@ -5,7 +5,7 @@ use super::{Channel, Client};
 use crate::failure::{BAD_CONNECTION, FAILED, Failure};
 use futures::future::join_all;
 use prost::Message;
-use quorate_client::transport::NO_LEADER;
+use quorate_client::transport::{self, NO_LEADER};
 use quorate_node::client::{IS_LEARNER, cause};
 use quorate_web::proto::health::{HealthCheckRequest, health_client::HealthClient};
 use std::{cell::Cell, error::Error as _, time::Duration};
@@ -78,7 +78,7 @@ impl Client {
                 return Err(status);
             }
             is_sent.set(false);
-            last_error = format!("; last error from {}: {}", self.member(number).0, cause(&status));
+            last_error = format!("; {}", transport::last_error(&self.member(number).0, &status));
             Ok(())
         };
         let began = Instant::now();
