@@ -1,6 +1,7 @@
 //! Drives single parts of a member with dense random inputs, which a simulated cluster rarely produces.
 //! Some files in `sim/mutants` name a test of this folder, which must fail with their bug.
 
+mod admission;
 mod background;
 mod disk_space;
 mod elections;
