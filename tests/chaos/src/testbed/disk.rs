@@ -3,6 +3,7 @@
 use harness::{namespace::Namespace, prelude::*};
 use std::{fs, process::Command, sync::Arc};
 
+const ADVICE: &str = "name --faults without those that have \"disk\" in their name, other than old-disk";
 const SIZE_BYTES: u64 = 8 << 30;
 /// A member may free space right after its disk has filled, for example that of a WAL segment that did not fit.
 const FILL_ATTEMPTS: usize = 3;
@@ -17,18 +18,15 @@ pub struct Disk {
 impl Disk {
     /// Moves the data directory of a member that does not run yet to a new disk.
     pub fn insert(member: &mut Member) -> Result<Self> {
-        ensure!(
-            nix::unistd::geteuid().is_root(),
-            "the faults of disks need root; remove those with \"disk\" in their name from --faults"
-        );
+        ensure!(nix::unistd::geteuid().is_root(), "the faults of disks need root; {ADVICE}");
         let (image, folder) = (member.data_dir.with_extension("disk"), member.data_dir.display().to_string());
         fs::create_dir(&folder)?;
         fs::File::create(&image)?.set_len(SIZE_BYTES)?;
         programs::output(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(&image))?;
         let namespace = Namespace::create("mount", "true")?;
-        namespace.run(&["mount", "-o", "loop", &image.display().to_string(), &folder]).context(
-            "cannot mount a loop device; name --faults without those that have \"disk\" in their name",
-        )?;
+        namespace
+            .run(&["mount", "-o", "loop", &image.display().to_string(), &folder])
+            .with_context(|| format!("cannot mount a loop device; {ADVICE}"))?;
         member.set("--data-dir", &format!("{folder}/data"));
         member.wrapper = namespace.enter();
         Ok(Self { namespace: Arc::new(namespace), folder })
