@@ -9,7 +9,7 @@ use quorate_core::command::{
 use quorate_core::consensus::{Entry, Payload};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
 use quorate_core::machine::{MachineEffect, MachineInput};
-use quorate_core::storage::{Table, WriteBatch, revision_key};
+use quorate_core::storage::{Table, revision_key};
 use quorate_core::types::{
     BatchNumber, Incarnation, KeyRange, LogId, LogIndex, MemberId, RequestId, Revision, RevisionId, Term,
 };
@@ -108,18 +108,16 @@ fn a_failed_read_in_apply_stops_the_member_without_effect() {
 /// A scan reads ahead, so it may meet a damaged row that its caller does not need.
 #[test]
 fn a_damaged_row_fails_only_the_scans_that_reach_it() {
-    let mut member = crate::member::Member::new(10);
-    for number in 0..100 {
-        member.apply(&Command::Put(crate::member::put(&format!("k{}", number * 37 % 100), "v"))).unwrap();
-    }
-    member.persist();
     for damaged in [2, 3, 33, 34, 35, 101] {
-        let mut batch = WriteBatch::default();
+        let mut member = crate::member::Member::new(10);
+        for number in 0..100 {
+            member.apply(&Command::Put(crate::member::put(&format!("k{}", number * 37 % 100), "v"))).unwrap();
+        }
         let key = revision_key(RevisionId { main: Revision(damaged), sub: 0 });
-        batch.put(Table::Revisions, Bytes::copy_from_slice(&key), "malformed".into());
-        let mut store = member.store.clone();
-        store.write(&batch);
-        let view = Machine::open(crate::member::settings(MachineLimits::default()), store).unwrap().view();
+        let (_, last_batch) = member.commits.last_mut().unwrap();
+        last_batch.put(Table::Revisions, Bytes::copy_from_slice(&key), "malformed".into());
+        member.persist();
+        let view = member.machine.view();
         let export_through = |last| {
             let mut revisions = Vec::new();
             let exported = view.export(RevisionId::default(), |id, _, _| {

@@ -17,7 +17,7 @@ fn the_same_commands_give_the_same_digest_in_every_release() {
     insta::assert_snapshot!(digest_after_commands(Member::new(10)), @"1d48a57a725891e21d3f9406db7c2fbf");
     let mut chained = Member::new(10);
     chained.apply_payload(Payload::Begin(1));
-    insta::assert_snapshot!(digest_after_commands(chained), @"CHAINED");
+    insta::assert_snapshot!(digest_after_commands(chained), @"2ba797250d8dccea00a83fcc6cc76f64");
 }
 
 fn digest_after_commands(mut member: Member) -> String {
