@@ -1,5 +1,8 @@
 //! Support for tests and the simulator, which host the actors of `quorate-core` without a disk.
 //!
+//! [`cluster`] hosts complete members. A test of a single actor has a host of its own, made of the same parts:
+//! [`Setup`], [`Agenda`], [`Stores`] and [`disk`].
+//!
 //! The unit tests of `quorate-core` compile some modules of this package as their own. So these modules must not
 //! use paths that begin with `crate`.
 #![no_std]
@@ -9,12 +12,19 @@
 
 extern crate alloc;
 
+mod agenda;
+pub mod cluster;
 pub mod disk;
 mod memory;
+mod setup;
+mod stores;
 pub mod v2_model;
 pub mod v2_users;
 
+pub use agenda::Agenda;
 pub use memory::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
+pub use setup::{Setup, peer_urls};
+pub use stores::Stores;
 
 /// Makes the compiler generate the generic actors for the store in memory once, in this crate. Otherwise each test
 /// program generates them again.
