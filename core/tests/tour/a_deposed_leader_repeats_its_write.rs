@@ -1,11 +1,11 @@
 //! A partitioned leader accepts a write that it cannot commit. Another leader is elected. When the old one
 //! learns of it, it forwards the write to the new leader.
 
-use crate::cluster::Cluster;
+use crate::cluster::three_members;
 
 #[test]
 fn a_deposed_leader_repeats_its_write() {
-    let mut cluster = Cluster::new();
+    let mut cluster = three_members();
     cluster.show_only(&[1, 2]);
     cluster.isolate(1);
     cluster.put(1, "lamp", "on");

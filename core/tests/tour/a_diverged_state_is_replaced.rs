@@ -1,14 +1,13 @@
 //! A bit has flipped in a member's memory. The next comparison of digests shows that the member differs from
 //! a quorum, so it stops serving requests and replaces its state with the leader's, but keeps its log.
 
-use crate::cluster::Cluster;
+use crate::cluster::{MEMBERS, three_members_with};
 use quorate_core::command::{Alarm, AlarmKind, Range, RequestError};
 use quorate_core::machine::{MachineLimits, MemoryRot};
 use quorate_core::types::{KeyRange, MemberId, Revision};
 use quorate_core::watch::HubLimits;
+use quorate_testkit::cluster::Cluster;
 use std::time::Duration;
-
-const MEMBERS: [u64; 3] = [1, 2, 3];
 
 fn cluster() -> Cluster {
     with(MachineLimits::default())
@@ -16,7 +15,7 @@ fn cluster() -> Cluster {
 
 /// The members compare their digests after each entry.
 fn with(limits: MachineLimits) -> Cluster {
-    let mut cluster = Cluster::with(MachineLimits { digest_entries: 1, ..limits }, HubLimits::default());
+    let mut cluster = three_members_with(MachineLimits { digest_entries: 1, ..limits }, HubLimits::default());
     cluster.put(1, "lamp", "on");
     cluster.settle();
     cluster.put(1, "door", "shut");
@@ -81,7 +80,7 @@ fn scrubbing_detects_a_changed_index_although_the_row_is_in_memory() {
 #[test]
 fn a_single_failed_read_replaces_no_state() {
     let mut cluster = with(MachineLimits { cached_bytes: 0, ..MachineLimits::default() });
-    cluster.fail_read(2);
+    cluster.store(2).fail_read(1);
     cluster.wake_states(Duration::from_secs(3_700));
     assert!(cluster.trace().contains("cannot read the stored state"), "{}", cluster.trace());
     assert!(!cluster.trace().contains("a quorum has another state"), "{}", cluster.trace());

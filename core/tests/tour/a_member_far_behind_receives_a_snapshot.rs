@@ -1,11 +1,11 @@
 //! A member was absent for so long that the log entries it needs are gone. It receives a snapshot in chunks.
 //! One record in its log marks the new beginning, and its state half switches to the new state.
 
-use crate::cluster::{Cluster, ELECTION_TIMEOUT};
+use crate::cluster::{ELECTION_TIMEOUT, three_members_with_short_log};
 
 #[test]
 fn a_member_far_behind_receives_a_snapshot() {
-    let mut cluster = Cluster::with_short_log();
+    let mut cluster = three_members_with_short_log();
     cluster.isolate(3);
     cluster.pass(1, ELECTION_TIMEOUT);
     for value in ["on", "off", "on", "off"] {

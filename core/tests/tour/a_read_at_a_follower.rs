@@ -1,10 +1,10 @@
 //! A linearizable read at a follower, which requests a read index from the leader and reads its own state.
 
-use crate::cluster::Cluster;
+use crate::cluster::three_members;
 
 #[test]
 fn a_read_at_a_follower() {
-    let mut cluster = Cluster::new();
+    let mut cluster = three_members();
     cluster.put(1, "lamp", "on");
     cluster.settle();
     cluster.show_only(&[1, 2]);

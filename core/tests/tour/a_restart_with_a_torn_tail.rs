@@ -1,11 +1,11 @@
 //! A follower crashes during a write to its log. After the restart it truncates the torn record, sends
 //! nothing before its new incarnation is durable, and receives the missing entries from the leader.
 
-use crate::cluster::Cluster;
+use crate::cluster::three_members;
 
 #[test]
 fn a_restart_with_a_torn_tail() {
-    let mut cluster = Cluster::new();
+    let mut cluster = three_members();
     cluster.stall_disk(3);
     cluster.put(1, "lamp", "on");
     cluster.settle();

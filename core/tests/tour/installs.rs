@@ -1,23 +1,22 @@
 //! Tests the transfer of a snapshot from one member's state half to another's, and the switch to the received
 //! state.
 
-use crate::member::consensus_settings;
 use bytes::Bytes;
 use quorate_core::command::{Command, LeaseGrant, Put, RequestError, encode_command};
 use quorate_core::consensus::{Chunk, DigestMessage, Entry, Installable, Payload, SnapshotMessage};
 use quorate_core::kv::lease::LeaseChange;
-use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
+use quorate_core::machine::MachineLimits;
 use quorate_core::member::{
-    self, BatchLimits, LocalRequestId, MemberReply, MemberSettings, PendingReply, SnapshotEvent,
-    SnapshotLimits, StateEffect, StateHalf, StateInput, StoreDone, StoreWork, ToLogHalf, ToStateHalf,
+    LocalRequestId, MemberReply, PendingReply, SnapshotEvent, SnapshotLimits, StateEffect, StateHalf,
+    StateInput, StoreDone, StoreWork, ToLogHalf, ToStateHalf,
 };
 use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{
-    BatchNumber, ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId,
-    Revision, SnapshotId, Term, WallMs, WriteNumber,
+    BatchNumber, Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, Revision,
+    SnapshotId, Term, WallMs, WriteNumber,
 };
-use quorate_core::wal::{Identity, Planner, WalSettings, bootstrap_entries};
-use quorate_testkit::MemoryStore;
+use quorate_core::wal::bootstrap_entries;
+use quorate_testkit::{MemoryStore, Setup, Stores};
 use std::{collections::VecDeque, time::Duration};
 
 const SENDER: MemberId = MemberId(1);
@@ -36,8 +35,7 @@ struct State {
     id: MemberId,
     half: StateHalf<MemoryStore>,
     now: Duration,
-    store: MemoryStore,
-    received: MemoryStore,
+    stores: Stores,
     /// The store does not complete any more work.
     is_stalled: bool,
     /// A result that the old store reports just before it switches to the received state.
@@ -57,25 +55,17 @@ impl State {
     }
 
     fn on(id: MemberId, machine: MachineLimits, store: MemoryStore, received: MemoryStore) -> Self {
-        let machine = Machine::open(
-            MachineSettings { member: id, incarnation: Incarnation(1), limits: machine },
-            store.clone(),
-        )
-        .unwrap();
-        let (entries, configuration) = bootstrap_entries(&[(SENDER, Vec::new()), (RECEIVER, Vec::new())]);
-        let wal = WalSettings { segment_bytes: 64 << 10, spare_segments: 0 };
-        let recovered =
-            Planner::bootstrap(Identity { cluster: ClusterId(1), member: id }, entries, wal, [1; 32]);
-        let consensus = consensus_settings(id, recovered.incarnation);
-        let batch = BatchLimits { persist_delay: Duration::ZERO, ..BatchLimits::default() };
-        let settings = MemberSettings { batch, snapshot: LIMITS, ..MemberSettings::default() };
-        let (_, half) = member::open(consensus, settings, recovered, configuration, machine, Now::default());
+        let mut setup = Setup { machine, ..Setup::of_voters(2) };
+        setup.member.batch.persist_delay = Duration::ZERO;
+        setup.member.snapshot = LIMITS;
+        let log = setup.bootstrap(id.0);
+        let machine = setup.open_machine(&log, &store);
+        let (_, half) = setup.open(log, machine, Now::default());
         let mut state = Self {
             id,
             half,
             now: Duration::ZERO,
-            store,
-            received,
+            stores: Stores::new(store, received),
             is_stalled: false,
             late: None,
             outbox: Vec::new(),
@@ -168,36 +158,16 @@ impl State {
     }
 
     fn work(&mut self, work: StoreWork) -> Option<StoreDone<MemoryStore>> {
-        let stored = |store: &MemoryStore| StoreDone::StateStored { reader: store.clone() };
         match work {
             StoreWork::Persist { .. } if self.is_stalled => None,
-            StoreWork::Persist { number, batch, .. } => {
-                self.store.write(&batch);
-                Some(StoreDone::Persisted { number, reader: self.store.clone() })
-            }
-            StoreWork::BeginState { anew, .. } => {
-                if anew {
-                    self.received = MemoryStore::default();
-                }
-                Some(StoreDone::StateBegun { reader: self.received.clone() })
-            }
-            StoreWork::StoreRows { batch, .. } => {
-                self.received.write(&batch);
-                Some(stored(&self.received))
-            }
-            StoreWork::SyncState { .. } => Some(stored(&self.received)),
+            StoreWork::Sync | StoreWork::Clean(_) => None,
             StoreWork::SwitchState { .. } => {
                 if let Some(done) = self.late.take() {
                     self.step(StateInput::Store(done));
                 }
-                self.store = std::mem::take(&mut self.received);
-                Some(StoreDone::Switched)
+                self.stores.execute(work)
             }
-            StoreWork::DropState { .. } => {
-                self.received = MemoryStore::default();
-                None
-            }
-            StoreWork::Sync | StoreWork::Clean(_) => None,
+            _ => self.stores.execute(work),
         }
     }
 
@@ -314,7 +284,8 @@ fn a_late_result_of_the_old_store_does_not_count_for_the_new_state() {
     receiver.is_stalled = true;
     receiver.apply(1..=3, false);
     exchange(&mut sender, &mut receiver, |_| false);
-    receiver.late = Some(StoreDone::Persisted { number: BatchNumber(3), reader: receiver.store.clone() });
+    receiver.late =
+        Some(StoreDone::Persisted { number: BatchNumber(3), reader: receiver.stores.current.clone() });
     install(&mut receiver);
     let [sent, installed] = [sender, receiver].map(|mut state| {
         // Publishes a view with the current reader.
@@ -345,7 +316,8 @@ fn a_restarted_receiver_resumes_after_its_last_row() {
     let mut first = State::new(RECEIVER, MachineLimits::default());
     exchange(&mut sender, &mut first, after_chunks(3));
     let received = first.chunks_received();
-    let mut second = State::on(RECEIVER, MachineLimits::default(), MemoryStore::default(), first.received);
+    let mut second =
+        State::on(RECEIVER, MachineLimits::default(), MemoryStore::default(), first.stores.received);
     sender.outbox.clear();
     sender.pass(3 * LIMITS.retry);
     exchange(&mut sender, &mut second, |_| false);
@@ -554,19 +526,19 @@ fn an_unneeded_snapshot_is_dropped_and_its_transfer_ended() {
     let mut sender = sender();
     let mut receiver = State::new(RECEIVER, MachineLimits::default());
     exchange(&mut sender, &mut receiver, |_| false);
-    assert!(!receiver.received.is_empty() && receiver.installable.is_some());
+    assert!(!receiver.stores.received.is_empty() && receiver.installable.is_some());
     receiver.on_log(ToStateHalf::NotInstalled);
-    assert!(receiver.received.is_empty());
+    assert!(receiver.stores.received.is_empty());
     exchange(&mut sender, &mut receiver, |_| false);
     assert_eq!(sender.ended, 1);
 }
 
 #[test]
 fn a_partial_snapshot_is_dropped_unless_it_is_offered_again() {
-    let left = sender().store;
+    let left = sender().stores.current;
     let mut receiver = State::on(RECEIVER, MachineLimits::default(), MemoryStore::default(), left);
     receiver.pass(LIMITS.idle / 2);
-    assert!(!receiver.received.is_empty());
+    assert!(!receiver.stores.received.is_empty());
     receiver.pass(LIMITS.idle);
-    assert!(receiver.received.is_empty());
+    assert!(receiver.stores.received.is_empty());
 }

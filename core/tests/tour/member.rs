@@ -2,22 +2,18 @@
 
 use quorate_core::command::limit::Limit;
 use quorate_core::command::{Command, Put, RequestError, encode_command, prepare};
-use quorate_core::consensus::{
-    Configuration, Entry, Envelope, ForwardMessage, Limits, Message, Payload, RaftMessage, ReadMessage,
-    Settings,
-};
+use quorate_core::consensus::{Entry, Envelope, ForwardMessage, Message, Payload, RaftMessage, ReadMessage};
 use quorate_core::kv::auth::Caller;
-use quorate_core::machine::{Machine, MachineInput, MachineLimits, MachineSettings};
+use quorate_core::machine::MachineInput;
 use quorate_core::member::{
     self, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberEvent, MemberLimits, MemberSettings,
     Request, ToLogHalf, WalDone, WalWork,
 };
 use quorate_core::types::{
-    ClusterId, Incarnation, LogId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId, Revision, Term,
-    WallMs, WriteNumber,
+    Incarnation, LogId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId, Revision, Term, WallMs,
+    WriteNumber,
 };
-use quorate_core::wal::{Identity, Planner, WalSettings, bootstrap_entries};
-use quorate_testkit::MemoryStore;
+use quorate_testkit::{MemoryStore, Setup};
 use std::time::Duration;
 
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -32,23 +28,6 @@ pub(crate) struct Member {
     effects: Vec<LogEffect>,
 }
 
-/// Settings for the consensus actor of a single member.
-pub(crate) fn consensus_settings(member: MemberId, incarnation: Incarnation) -> Settings {
-    Settings {
-        member,
-        incarnation,
-        heartbeat_interval: Duration::from_millis(100),
-        election_timeout: ELECTION_TIMEOUT,
-        pre_vote: true,
-        advance_first_election: false,
-        priority: 1,
-        strict_reconfig: true,
-        learners_max: 1,
-        seed: [1; 32],
-        limits: Limits::default(),
-    }
-}
-
 impl Member {
     pub(crate) fn starting(settings: MemberSettings) -> Self {
         Self::starting_among(3, settings)
@@ -60,21 +39,10 @@ impl Member {
 
     /// Its state has the result of these commands.
     fn starting_with(voters: u64, settings: MemberSettings, commands: &[Command]) -> Self {
-        let founders: Vec<_> = (1..=voters).map(|id| (MemberId(id), Vec::new())).collect();
-        let (entries, configuration): (_, Configuration) = bootstrap_entries(&founders);
-        let identity = Identity { cluster: ClusterId(1), member: MemberId(1) };
-        let recovered = Planner::bootstrap(
-            identity,
-            entries,
-            WalSettings { segment_bytes: 64 << 10, spare_segments: 0 },
-            [1; 32],
-        );
-        let machine = MachineSettings {
-            member: MemberId(1),
-            incarnation: recovered.incarnation,
-            limits: MachineLimits::default(),
-        };
-        let mut machine = Machine::open(machine, MemoryStore::default()).unwrap();
+        let setup =
+            Setup { member: settings, election_timeout: ELECTION_TIMEOUT, ..Setup::of_voters(voters) };
+        let log = setup.bootstrap(1);
+        let mut machine = setup.open_machine(&log, &MemoryStore::default());
         for command in commands {
             let id = LogId { term: Term(1), index: machine.applied().index.next() };
             let request = RequestId { member: MemberId(2), incarnation: Incarnation(1), sequence: 1 };
@@ -82,8 +50,7 @@ impl Member {
             machine.step(MachineInput::Apply([Entry { id, payload }].into()), &mut Vec::new());
             machine.flush(&mut Vec::new());
         }
-        let consensus = consensus_settings(MemberId(1), recovered.incarnation);
-        let (half, _) = member::open(consensus, settings, recovered, configuration, machine, Now::default());
+        let (half, _) = setup.open(log, machine, Now::default());
         let mut member = Self {
             half,
             now: Duration::ZERO,

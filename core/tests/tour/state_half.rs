@@ -1,31 +1,27 @@
 //! Tests the messages from the state half to the log half.
 
-use crate::member::consensus_settings;
 use bytes::Bytes;
 use quorate_core::command::{Command, Compact, LeaseGrant, Put, encode_command};
 use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::kv::auth::AuthChange;
-use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
+use quorate_core::machine::Machine;
 use quorate_core::member::{
-    self, BatchLimits, LocalRequestId, MemberSettings, PaceLimits, PendingReply, StateEffect, StateHalf,
-    StateInput, StoreDone, StoreWork, ToLogHalf, ToStateHalf,
+    self, BatchLimits, LocalRequestId, PaceLimits, PendingReply, StateEffect, StateHalf, StateInput,
+    StoreWork, ToLogHalf, ToStateHalf,
 };
 use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{
-    BatchNumber, ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId,
-    Revision, Term, WriteNumber,
+    Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, Revision, Term, WriteNumber,
 };
 use quorate_core::v2;
-use quorate_core::wal::{Identity, Planner, WalSettings, bootstrap_entries};
-use quorate_testkit::MemoryStore;
+use quorate_testkit::{MemoryStore, Setup, Stores};
 use std::time::Duration;
 
 /// The state half of member 1, with its state store.
 struct State {
     half: StateHalf<MemoryStore>,
-    store: MemoryStore,
+    stores: Stores,
     applied: u64,
-    persisted: BatchNumber,
     syncs: usize,
     /// All messages to the log half.
     reports: Vec<ToLogHalf>,
@@ -38,41 +34,22 @@ impl State {
 
     /// Starts with the state store of an earlier incarnation.
     fn on(store: MemoryStore, applied: u64) -> Self {
-        let settings = MachineSettings {
-            member: MemberId(1),
-            incarnation: Incarnation(1),
-            limits: MachineLimits::default(),
-        };
-        let machine = Machine::open(settings, store.clone()).unwrap();
-        Self::with(machine, store, applied)
+        Self::with(store, applied, |_| {})
     }
 
-    fn with(machine: Machine<MemoryStore>, store: MemoryStore, applied: u64) -> Self {
-        let (mut entries, _) = bootstrap_entries(&[(MemberId(1), Vec::new())]);
-        let later =
-            (entries.len() as u64 + 1..=applied).map(|index| LogId { term: Term(1), index: LogIndex(index) });
-        entries.extend(later.map(|id| Entry { id, payload: Payload::Empty }));
-        let recovered = Planner::bootstrap(
-            Identity { cluster: ClusterId(1), member: MemberId(1) },
-            entries,
-            WalSettings { segment_bytes: 64 << 10, spare_segments: 0 },
-            [1; 32],
-        );
-        let consensus = consensus_settings(MemberId(1), recovered.incarnation);
-        let batch = BatchLimits { persist_delay: Duration::ZERO, ..BatchLimits::default() };
-        let pace =
+    fn with(store: MemoryStore, applied: u64, prepare: fn(&mut Machine<MemoryStore>)) -> Self {
+        let mut setup = Setup { configuration: Configuration::default(), ..Setup::of_voters(1) };
+        let later = (2..=applied).map(|index| LogId { term: Term(1), index: LogIndex(index) });
+        setup.entries.extend(later.map(|id| Entry { id, payload: Payload::Empty }));
+        setup.member.batch.persist_delay = Duration::ZERO;
+        setup.member.pace =
             PaceLimits { pause: Duration::ZERO, pause_turns: 0, idle_after: Duration::from_secs(3_600) };
-        let member_settings = MemberSettings { batch, pace, ..MemberSettings::default() };
-        let (_, half) = member::open(
-            consensus,
-            member_settings,
-            recovered,
-            Configuration::default(),
-            machine,
-            Now::default(),
-        );
-        let mut state =
-            Self { half, store, applied, persisted: BatchNumber::default(), syncs: 0, reports: Vec::new() };
+        let log = setup.bootstrap(1);
+        let mut machine = setup.open_machine(&log, &store);
+        prepare(&mut machine);
+        let (_, half) = setup.open(log, machine, Now::default());
+        let stores = Stores::new(store, MemoryStore::default());
+        let mut state = Self { half, stores, applied, syncs: 0, reports: Vec::new() };
         state.step(StateInput::Log(ToStateHalf::Durable { log: LogIndex(1_000), write: WriteNumber(1) }));
         state
     }
@@ -101,27 +78,16 @@ impl State {
         self.half.step(Now::default(), input, &mut effects);
         self.half.flush(Now::default(), &mut effects);
         for effect in effects {
-            let done = match effect {
-                StateEffect::Store(StoreWork::Persist { number, batch, .. }) => {
-                    self.store.write(&batch);
-                    self.persisted = number;
-                    StoreDone::Persisted { number, reader: self.store.clone() }
+            match effect {
+                StateEffect::Store(work) => {
+                    self.syncs += usize::from(matches!(work, StoreWork::Sync));
+                    if let Some(done) = self.stores.execute(work) {
+                        self.step(StateInput::Store(done));
+                    }
                 }
-                StateEffect::Store(StoreWork::Sync) => {
-                    self.syncs += 1;
-                    StoreDone::Synced(self.persisted)
-                }
-                StateEffect::Store(StoreWork::Clean(cleaning)) => {
-                    self.store.clean(cleaning);
-                    StoreDone::Cleaned { reader: self.store.clone() }
-                }
-                StateEffect::Log(report) => {
-                    self.reports.push(report);
-                    continue;
-                }
-                _ => continue,
-            };
-            self.step(StateInput::Store(done));
+                StateEffect::Log(report) => self.reports.push(report),
+                _ => {}
+            }
         }
     }
 }
@@ -167,7 +133,7 @@ fn space_freed_by_compaction_is_reported_at_once() {
     assert!(
         state.reported_bytes() < 4_000,
         "{} bytes are stored, {} reported",
-        state.store.bytes(),
+        state.stores.current.bytes(),
         state.reported_bytes()
     );
 }
@@ -184,21 +150,14 @@ fn a_member_that_restarts_often_still_releases_its_log() {
             .any(|report| matches!(report, ToLogHalf::Synced(index) if *index >= LogIndex(10)))
     };
     assert!(!synced(&first));
-    let mut second = State::on(first.store, first.applied);
+    let mut second = State::on(first.stores.current, first.applied);
     (0..2).for_each(|_| second.apply(&put));
     assert!(synced(&second), "{:?}", second.reports);
 }
 
 #[test]
 fn a_member_with_a_diverged_state_does_no_background_work() {
-    let settings = MachineSettings {
-        member: MemberId(1),
-        incarnation: Incarnation(1),
-        limits: MachineLimits::default(),
-    };
-    let mut machine = Machine::open(settings, MemoryStore::default()).unwrap();
-    machine.mark_diverged();
-    let mut half = State::with(machine, MemoryStore::default(), 0).half;
+    let mut half = State::with(MemoryStore::default(), 0, Machine::mark_diverged).half;
     // Long enough for any periodic check of the keys to be due.
     let now = Now { monotonic: Monotonic(Duration::from_secs(1 << 20)), ..Now::default() };
     let mut effects = Vec::new();
