@@ -2,9 +2,10 @@
 //! follower. Then the leader is lost. The removed member has the longest log, so it is elected, although its
 //! own vote does not count. It then completes the change (Raft thesis §4.2.2).
 
-use crate::world::{ELECTION_TIMEOUT, World, peer_urls};
+use crate::world::{ELECTION_TIMEOUT, World};
 use quorate_core::consensus::{Envelope, MembershipChange, Message, Payload, RaftMessage, Role};
 use quorate_core::types::MemberId;
+use quorate_testkit::peer_urls;
 
 /// Whether a message has the final configuration for a member that stays.
 fn is_final_for_remaining(envelope: &Envelope) -> bool {

@@ -1,10 +1,11 @@
 //! As with etcd's `--strict-reconfig-check`, changes are rejected if the running members would not be a
 //! quorum afterwards.
 
-use crate::world::{ELECTION_TIMEOUT, Options, World, add, peer_urls};
+use crate::world::{ELECTION_TIMEOUT, Options, World, add};
 use quorate_core::command::RequestError;
 use quorate_core::consensus::{ConsensusEffect, MembershipChange};
 use quorate_core::types::MemberId;
+use quorate_testkit::peer_urls;
 
 fn change_error(world: &mut World, change: MembershipChange) -> Option<RequestError> {
     let request = world.change(1, change);

@@ -1,9 +1,10 @@
 //! A leader is lost while a joint configuration is in force. The next leader needs both majorities until it
 //! has ended the joint configuration, which it does by itself.
 
-use crate::world::{World, peer_urls};
+use crate::world::World;
 use quorate_core::consensus::{MembershipChange, Role};
 use quorate_core::types::MemberId;
+use quorate_testkit::peer_urls;
 
 #[test]
 fn the_next_leader_ends_a_joint_configuration() {

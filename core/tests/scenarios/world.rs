@@ -4,6 +4,9 @@
 //! Nothing happens by itself: a scenario wakes members, delivers messages and fsyncs with `settle`, cuts
 //! links, holds back messages, stalls disks and crashes members. Every step is checked against the safety
 //! properties of Raft (Figure 3).
+//!
+//! A scenario passes inputs to the consensus actor itself, and reads its effects. The log half would hide both,
+//! so this host does not use the complete members of [`quorate_testkit::cluster`].
 
 use bytes::Bytes;
 use quorate_core::consensus::{
@@ -16,10 +19,11 @@ use quorate_core::consensus::{
 use quorate_core::history::Mark;
 use quorate_core::storage::WalOp;
 use quorate_core::types::{
-    ClusterId, Incarnation, LocalRequestId, LogId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId,
-    SegmentId, StateNumber, Term, WallMs, timeline::Timeline,
+    Incarnation, LocalRequestId, LogId, LogIndex, MemberId, Monotonic, ReadId, RequestId, StateNumber, Term,
+    WallMs, timeline::Timeline,
 };
-use quorate_core::wal::{Identity, Planner, Recovered, Recovery, WalSettings, bootstrap_entries};
+use quorate_core::wal::WalSettings;
+use quorate_testkit::{Agenda, Setup, disk::SimDisk, peer_urls};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,12 +94,13 @@ enum Event {
     },
 }
 
+#[derive(Default)]
 struct Member {
     consensus: Option<Consensus>,
     /// Counts restarts, so that events of an earlier incarnation can be ignored.
     restarts: u64,
     incarnation: Incarnation,
-    segments: BTreeMap<SegmentId, Vec<u8>>,
+    disk: SimDisk,
     disk_stalled: bool,
     stalled: Vec<Event>,
     /// Whether committed entries stay unapplied.
@@ -116,10 +121,8 @@ pub struct World {
     options: Options,
     /// The founding members have the lowest ids.
     founders: u64,
-    now: Duration,
+    agenda: Agenda<Event>,
     members: BTreeMap<u64, Member>,
-    queue: BTreeMap<(Duration, u64), Event>,
-    queued: u64,
     cut: BTreeSet<(u64, u64)>,
     hold: Option<fn(&Envelope) -> bool>,
     held: Vec<Envelope>,
@@ -156,10 +159,8 @@ impl World {
         let mut world = Self {
             options,
             founders: count,
-            now: Duration::ZERO,
-            members: BTreeMap::new(),
-            queue: BTreeMap::new(),
-            queued: 0,
+            agenda: Agenda::default(),
+            members: (1..=count).map(|id| (id, Member::default())).collect(),
             cut: BTreeSet::new(),
             hold: None,
             held: Vec::new(),
@@ -178,55 +179,26 @@ impl World {
             has_unreadable_log: false,
             effects: Vec::new(),
         };
-        (1..=count).for_each(|id| world.make(id));
         (1..=count).for_each(|id| world.start(id));
         world.settle();
         world.clear();
         world
     }
 
-    fn make(&mut self, id: u64) {
-        let member = Member {
-            consensus: None,
-            restarts: 0,
-            incarnation: Incarnation(0),
-            segments: BTreeMap::new(),
-            disk_stalled: false,
-            stalled: Vec::new(),
-            machine_stalled: false,
-            applied: LogIndex(0),
-            history: MemberHistory::default(),
-            synced: LogIndex(0),
-            state: StateNumber(0),
-            states_made: StateNumber(0),
-            fsync_at: Duration::ZERO,
-        };
-        self.members.insert(id, member);
-    }
-
-    fn founders(&self) -> Vec<(MemberId, Vec<String>)> {
-        (1..=self.founders).map(|id| (MemberId(id), peer_urls(id))).collect()
-    }
-
     fn start(&mut self, id: u64) {
-        let (mut entries, mut configuration) = bootstrap_entries(&self.founders());
-        if let Some(other) = &self.options.configuration {
-            configuration = other.clone();
-            entries.truncate(1);
-            entries[0].payload =
-                Payload::Configuration { request: None, configuration: configuration.clone() };
-        }
+        let mut setup = Setup {
+            election_timeout: ELECTION_TIMEOUT,
+            wal: WalSettings { segment_bytes: self.options.segment_bytes, spare_segments: 1 },
+            limits: self.options.limits,
+            ..self.options.configuration.clone().map_or_else(|| Setup::of_voters(self.founders), Setup::of)
+        };
         if id > self.founders {
             // A joining member gets the current configuration.
-            entries.clear();
-            configuration = self.configuration();
+            setup.entries.clear();
+            setup.configuration = self.configuration();
         }
-        let settings = WalSettings { segment_bytes: self.options.segment_bytes, spare_segments: 1 };
         let member = self.members.get_mut(&id).unwrap();
-        let seed = [id as u8; 32];
-        let identity = Identity { cluster: ClusterId(1), member: MemberId(id) };
-        let recovered = recover(&member.segments, member.synced, settings, seed)
-            .unwrap_or_else(|| Planner::bootstrap(identity, entries, settings, seed));
+        let recovered = setup.recover(id, &member.disk, member.synced);
         member.incarnation = recovered.incarnation;
         if recovered.state > member.state {
             member.state = recovered.state;
@@ -237,24 +209,17 @@ impl World {
         rng_seed[..8].copy_from_slice(&self.options.seed.to_le_bytes());
         rng_seed[8] = member.restarts as u8;
         let settings = Settings {
-            member: MemberId(id),
-            incarnation: member.incarnation,
-            heartbeat_interval: HEARTBEAT,
-            election_timeout: ELECTION_TIMEOUT,
             pre_vote: self.options.pre_vote,
             advance_first_election: self.options.advance_first_election,
             strict_reconfig: self.options.strict_reconfig,
-            learners_max: 1,
             priority: self.options.priorities.get(id as usize - 1).copied().unwrap_or(1),
             seed: rng_seed,
-            // Consecutive terms keep the traces readable.
-            limits: self.options.limits,
+            ..setup.consensus(&recovered)
         };
         let synced = member.synced;
-        if synced > LogIndex(0) {
-            configuration = self.configuration_at(synced.0 as usize);
-        }
-        let now = Now { monotonic: Monotonic(self.now), wall: WallMs(0) };
+        let configuration =
+            if synced > LogIndex(0) { self.configuration_at(synced.0 as usize) } else { setup.configuration };
+        let now = self.agenda.now();
         let history = self.history(synced);
         let member = self.members.get_mut(&id).unwrap();
         member.history = history.clone();
@@ -290,7 +255,7 @@ impl World {
 
     /// Starts an added member with an empty directory.
     pub fn join(&mut self, id: u64) {
-        self.make(id);
+        self.members.insert(id, Member::default());
         self.start(id);
     }
 
@@ -321,46 +286,38 @@ impl World {
 
     /// Advances the clock to the member's deadline and wakes the member.
     pub fn wake(&mut self, id: u64) {
-        self.now = self.now.max(self.consensus(id).deadline().0);
+        self.agenda.pass_until(self.consensus(id).deadline().0);
         self.step(id, ConsensusInput::Wake);
     }
 
     /// Advances the clock without any event.
     pub fn pass(&mut self, duration: Duration) {
-        self.now += duration;
+        self.agenda.pass(duration);
     }
 
     /// Delivers all pending messages, fsyncs and reads of the log.
     pub fn settle(&mut self) {
-        while let Some(((at, _), event)) = self.queue.pop_first() {
-            self.now = self.now.max(at);
+        while let Some(event) = self.agenda.pop() {
             self.happen(event);
         }
     }
 
     /// Runs all events and deadlines for a period of virtual time.
     pub fn run(&mut self, duration: Duration) {
-        let end = self.now + duration;
+        let end = self.agenda.elapsed() + duration;
         loop {
             let alive = self
                 .members
                 .iter()
                 .filter_map(|(&id, member)| Some((member.consensus.as_ref()?.deadline().0, id)));
-            let wake = alive.min();
-            let event = self.queue.keys().next().copied();
-            let next = event.map(|(at, _)| at).into_iter().chain(wake.map(|(at, _)| at)).min().unwrap_or(end);
-            if next > end {
-                self.now = end;
-                return;
-            }
-            self.now = self.now.max(next);
-            match (event, wake) {
-                (Some(key), wake) if wake.is_none_or(|(at, _)| key.0 <= at) => {
-                    let event = self.queue.remove(&key).unwrap();
-                    self.happen(event);
-                }
-                (_, Some((_, id))) => self.step(id, ConsensusInput::Wake),
-                _ => return,
+            let wake = alive.min().filter(|(at, _)| *at <= end);
+            if self.agenda.next_time().is_some_and(|next| next <= wake.map_or(end, |(at, _)| at)) {
+                let event = self.agenda.pop().unwrap();
+                self.happen(event);
+            } else if let Some((_, id)) = wake {
+                self.wake(id);
+            } else {
+                return self.agenda.pass_until(end);
             }
         }
     }
@@ -368,7 +325,7 @@ impl World {
     /// Lets a member campaign as if all election timeouts had passed, until it wins. It may first have to
     /// learn the current term.
     pub fn elect(&mut self, id: u64) {
-        self.now += ELECTION_TIMEOUT;
+        self.pass(ELECTION_TIMEOUT);
         for _ in 0..5 {
             self.wake(id);
             self.settle();
@@ -472,7 +429,7 @@ impl World {
     /// Sends messages in this order.
     pub fn send(&mut self, envelopes: Vec<Envelope>) {
         for envelope in envelopes {
-            self.enqueue(LATENCY, Event::Deliver(envelope));
+            self.agenda.schedule(LATENCY, Event::Deliver(envelope));
         }
     }
 
@@ -507,15 +464,13 @@ impl World {
     pub fn land_writes(&mut self, id: u64) {
         for event in self.take_pending_writes(id) {
             let Event::Durable { ops, .. } = event else { unreachable!("only writes were taken") };
-            let segments = &mut self.members.get_mut(&id).unwrap().segments;
-            ops.into_iter().for_each(|op| execute(segments, op));
+            self.execute(id, &ops);
         }
     }
 
     /// Removes the member's writes from the queue, in their order.
     fn take_pending_writes(&mut self, id: u64) -> Vec<Event> {
-        let is_pending = |event: &Event| matches!(event, Event::Durable { member, .. } if *member == id);
-        self.queue.extract_if(.., |_, event| is_pending(event)).map(|(_, event)| event).collect()
+        self.agenda.cancel(|event| matches!(event, Event::Durable { member, .. } if *member == id))
     }
 
     /// Crashes a member. Writes that are not durable are lost.
@@ -527,32 +482,33 @@ impl World {
         member.machine_stalled = false;
         member.fsync_at = Duration::ZERO;
         if self.traced {
-            writeln!(self.trace, "{:>5}ms n{id} crashes", self.now.as_millis()).unwrap();
+            writeln!(self.trace, "{:>5}ms n{id} crashes", self.agenda.elapsed().as_millis()).unwrap();
         }
     }
 
     pub fn restart(&mut self, id: u64) {
         if self.traced {
-            writeln!(self.trace, "{:>5}ms n{id} restarts", self.now.as_millis()).unwrap();
+            writeln!(self.trace, "{:>5}ms n{id} restarts", self.agenda.elapsed().as_millis()).unwrap();
         }
         self.start(id);
     }
 
-    pub fn copy_log(&self, id: u64) -> BTreeMap<SegmentId, Vec<u8>> {
-        self.members[&id].segments.clone()
+    pub fn copy_log(&self, id: u64) -> SimDisk {
+        self.members[&id].disk.clone()
     }
 
     /// Restarts a member on a copy of its log. Its state must never have been synced.
-    pub fn roll_back(&mut self, id: u64, copy: BTreeMap<SegmentId, Vec<u8>>) {
+    pub fn roll_back(&mut self, id: u64, copy: SimDisk) {
         self.crash(id);
-        self.members.get_mut(&id).unwrap().segments = copy;
+        self.members.get_mut(&id).unwrap().disk = copy;
         self.restart(id);
     }
 
     /// Flips a bit in the oldest segment of the member's log.
     pub fn rot_log(&mut self, id: u64, at: usize) {
-        let segment = self.members.get_mut(&id).unwrap().segments.values_mut().next().unwrap();
-        segment[at] ^= 1;
+        let (segment, content) = self.members[&id].disk.segments().remove(0);
+        let bytes = Bytes::from(vec![content[at] ^ 1]);
+        self.execute(id, &[WalOp::WriteAt { segment, offset: at as u64, bytes }]);
     }
 
     /// Syncs the state store up to the applied index.
@@ -617,11 +573,11 @@ impl World {
     // Effects and events.
 
     fn step_only(&mut self, id: u64, input: ConsensusInput) {
-        let now = Now { monotonic: Monotonic(self.now), wall: WallMs(0) };
+        let now = self.agenda.now();
         if self.traced {
             let prefix =
                 if matches!(input, ConsensusInput::Receive(_)) { String::new() } else { format!("n{id} ") };
-            writeln!(self.trace, "{:>5}ms {prefix}{input}", self.now.as_millis()).unwrap();
+            writeln!(self.trace, "{:>5}ms {prefix}{input}", self.agenda.elapsed().as_millis()).unwrap();
         }
         let Some(consensus) = &mut self.members.get_mut(&id).unwrap().consensus else { return };
         let mut out = Vec::new();
@@ -630,7 +586,7 @@ impl World {
     }
 
     fn flush(&mut self, id: u64) {
-        let now = Now { monotonic: Monotonic(self.now), wall: WallMs(0) };
+        let now = self.agenda.now();
         let mut out = Vec::new();
         self.members.get_mut(&id).unwrap().consensus.as_mut().unwrap().flush(now, &mut out);
         out.into_iter().for_each(|effect| self.carry_out(id, effect));
@@ -665,12 +621,10 @@ impl World {
             }
             ConsensusEffect::Send(envelope) => self.transmit(envelope),
             ConsensusEffect::Wal(WalWork::Read { segment, offset, length }) => {
-                let content = self.members[&id].segments.get(&segment).map_or(&[][..], |content| content);
-                let length = if self.has_unreadable_log { 0 } else { length as usize };
-                let end = content.len().min(offset as usize + length);
-                let bytes = Bytes::copy_from_slice(&content[(offset as usize).min(end)..end]);
+                let length = if self.has_unreadable_log { 0 } else { length };
+                let bytes = self.members[&id].disk.read(segment, offset, length);
                 let input = ConsensusInput::LogRead { segment, offset, bytes };
-                self.enqueue(LATENCY, Event::Step { member: id, restarts, input });
+                self.agenda.schedule(LATENCY, Event::Step { member: id, restarts, input });
             }
             ConsensusEffect::State(ToStateHalf::Apply { entries, .. }) => self.apply(id, &entries),
             ConsensusEffect::ReadReady(read, index) => {
@@ -690,7 +644,7 @@ impl World {
                 assert_eq!(elected, id, "two leaders in term {term}\n{}", self.trace);
             }
             ConsensusEffect::State(ToStateHalf::SendSnapshot { to, .. }) if self.sends_no_snapshots => {
-                self.enqueue(
+                self.agenda.schedule(
                     Duration::ZERO,
                     Event::Step { member: id, restarts, input: ConsensusInput::SnapshotEnded(to) },
                 );
@@ -699,7 +653,7 @@ impl World {
                 let applied = self.members[&id].applied;
                 assert!(applied.next() >= first, "n{id} has no state before log index {first}");
                 let last = self.ledger[applied.0 as usize - 1].id;
-                self.enqueue(SNAPSHOT, Event::Snapshot { from: id, to: to.0, last });
+                self.agenda.schedule(SNAPSHOT, Event::Snapshot { from: id, to: to.0, last });
             }
             ConsensusEffect::State(ToStateHalf::Install { last, .. }) => {
                 self.members.get_mut(&id).unwrap().applied = last.index
@@ -731,30 +685,32 @@ impl World {
             return;
         }
         // Writes become durable in order.
-        member.fsync_at = member.fsync_at.max(self.now + drawn.unwrap_or(self.fsync));
-        let after = member.fsync_at - self.now;
-        self.enqueue(after, event);
+        member.fsync_at = member.fsync_at.max(self.agenda.elapsed() + drawn.unwrap_or(self.fsync));
+        let after = member.fsync_at - self.agenda.elapsed();
+        self.agenda.schedule(after, event);
     }
 
     fn transmit(&mut self, envelope: Envelope) {
         if self.hold.is_some_and(|hold| hold(&envelope)) {
             return self.held.push(envelope);
         }
-        let Some(chaos) = &mut self.chaos else { return self.enqueue(LATENCY, Event::Deliver(envelope)) };
+        let Some(chaos) = &mut self.chaos else {
+            return self.agenda.schedule(LATENCY, Event::Deliver(envelope));
+        };
         let copies = if chaos.rng.next_u64() % 100 < chaos.duplicate_percent { 2 } else { 1 };
         for _ in 0..copies {
             let chaos = self.chaos.as_mut().unwrap();
             let lost = chaos.rng.next_u64() % 100 < chaos.loss_percent;
             let delay = Duration::from_micros(500 + chaos.rng.next_u64() % (chaos.delay_ms_max * 1_000));
             if !lost {
-                self.enqueue(delay, Event::Deliver(envelope.clone()));
+                self.agenda.schedule(delay, Event::Deliver(envelope.clone()));
             }
         }
     }
 
-    fn enqueue(&mut self, after: Duration, event: Event) {
-        self.queued += 1;
-        self.queue.insert((self.now + after, self.queued), event);
+    fn execute(&mut self, id: u64, ops: &[WalOp]) {
+        let disk = &mut self.members.get_mut(&id).unwrap().disk;
+        ops.iter().for_each(|op| disk.apply(op).expect("a valid write"));
     }
 
     fn happen(&mut self, event: Event) {
@@ -769,12 +725,10 @@ impl World {
                 }
             }
             Event::Durable { member: id, restarts, number, ops } => {
-                let member = self.members.get_mut(&id).unwrap();
-                if member.restarts != restarts {
-                    return;
+                if self.members[&id].restarts == restarts {
+                    self.execute(id, &ops);
+                    self.step(id, ConsensusInput::Durable(number));
                 }
-                ops.into_iter().for_each(|op| execute(&mut member.segments, op));
-                self.step(id, ConsensusInput::Durable(number));
             }
             Event::Snapshot { from, to, last } => {
                 if !self.cut.contains(&(from, to)) && self.is_up(to) {
@@ -825,49 +779,9 @@ impl World {
     }
 }
 
-pub fn peer_urls(id: u64) -> Vec<String> {
-    vec![format!("http://n{id}")]
-}
-
 /// A change that adds a member.
 pub fn add(id: u64, learner: bool) -> MembershipChange {
     MembershipChange::Add { member: MemberId(id), peer_urls: peer_urls(id), learner }
-}
-
-fn recover(
-    segments: &BTreeMap<SegmentId, Vec<u8>>,
-    applied: LogIndex,
-    settings: WalSettings,
-    seed: [u8; 32],
-) -> Option<Recovered> {
-    if segments.is_empty() {
-        return None;
-    }
-    let mut recovery = Recovery::new(applied, settings, seed);
-    for (id, content) in segments {
-        recovery.segment(*id, &Bytes::copy_from_slice(content)).expect("the simulated disk has a valid log");
-    }
-    Some(recovery.finish().expect("the simulated disk has a valid log"))
-}
-
-fn execute(segments: &mut BTreeMap<SegmentId, Vec<u8>>, op: WalOp) {
-    match op {
-        WalOp::Create { segment, length } => {
-            segments.insert(segment, vec![0; length as usize]);
-        }
-        WalOp::Recycle { from, to } => {
-            let content = segments.remove(&from).expect("recycled segment exists");
-            segments.insert(to, content);
-        }
-        WalOp::WriteAt { segment, offset, bytes } => {
-            let content = segments.get_mut(&segment).expect("written segment exists");
-            content[offset as usize..offset as usize + bytes.len()].copy_from_slice(&bytes);
-        }
-        WalOp::Remove { segment } => {
-            segments.remove(&segment);
-        }
-        WalOp::Sync { .. } | WalOp::SyncDirectory => {}
-    }
 }
 
 /// Random numbers for a run.
