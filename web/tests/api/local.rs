@@ -3,27 +3,26 @@
 
 use quorate_core::{
     command::{Command, Member, MemberAttributes, Reply, RequestError},
-    consensus::{Configuration, Entry, Envelope, Limits, Message, Payload, RaftMessage, Settings},
+    consensus::{Configuration, Envelope, Message, RaftMessage},
     kv::lease::{LeaseCall, LeaseTime},
-    machine::{Machine, MachineLimits, MachineSettings, View, check_and_prepare},
-    member::{
-        self, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberLimits, MemberReply, MemberSettings,
-        Request, StateEffect, StateHalf, StateInput, StoreDone, StoreWork, WalDone, WalWork,
-    },
+    machine::{View, check_and_prepare},
+    member::{Body, LogInput, MemberLimits, MemberReply, MemberSettings, StateInput},
     types::{
-        BatchNumber, ClusterId, LogId, LogIndex, MemberId, Now, Revision, StreamId, Term, WallMs,
-        entry::MembershipChange, timeline::Timeline,
+        ClusterId, LogIndex, MemberId, Monotonic, Revision, StreamId, Term, WallMs, entry::MembershipChange,
+        timeline::Timeline,
     },
-    wal::{BOOTSTRAP_TERM, Identity, Planner, WalSettings},
-    watch::{Hub, HubInput, HubLimits},
+    watch::HubInput,
 };
-use quorate_testkit::MemoryStore;
+use quorate_testkit::{
+    MemoryStore, Setup,
+    cluster::{self, Cluster, Delays},
+};
 use quorate_web::backend::{
     Backend, Consistency, Context, Peers, Status,
     watch_stream::{self, HubRequest, ResponseSender, WatchMetrics, WatchReceiver, WatchSender},
 };
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard},
     time::{Duration, Instant, SystemTime},
 };
@@ -49,22 +48,11 @@ pub struct Local {
     is_stalled: bool,
 }
 
+/// Connects the handlers to a cluster in which only [`MEMBER`] runs.
 #[derive(Debug)]
 struct Host {
-    now: Now,
-    log: LogHalf,
-    state: StateHalf<MemoryStore>,
-    hub: Hub<MemoryStore>,
-    store: MemoryStore,
-    /// The latest applied state.
-    view: Arc<View<MemoryStore>>,
+    cluster: Cluster,
     v2_index: watch::Sender<u64>,
-    /// The latest batch in `store`.
-    persisted: BatchNumber,
-    /// Inputs that are not yet processed, in order.
-    inputs: VecDeque<Input>,
-    requests_sent: u64,
-    answers: BTreeMap<LocalRequestId, Result<MemberReply, RequestError>>,
     streams: BTreeMap<StreamId, Client>,
     streams_opened: u64,
     /// Number of ids given to new members.
@@ -78,12 +66,6 @@ struct Host {
 struct Client {
     responses: ResponseSender,
     full: watch::Sender<bool>,
-}
-
-#[derive(Debug)]
-enum Input {
-    Log(LogInput),
-    State(StateInput<MemoryStore>),
 }
 
 impl Local {
@@ -124,13 +106,10 @@ impl Local {
             replicated: LogIndex(0),
         };
         let message = Message::Raft(heartbeat);
-        host.process(Input::Log(LogInput::Peer(Envelope {
-            from: OTHER,
-            to: MEMBER,
-            term: Term(2),
-            message,
-        })));
-        assert_eq!(host.log.status().leader, Some(OTHER));
+        host.cluster
+            .step_log(MEMBER.0, LogInput::Peer(Envelope { from: OTHER, to: MEMBER, term: Term(2), message }));
+        host.settle();
+        assert_eq!(host.leader(), Some(OTHER));
         Self::of(host)
     }
 
@@ -145,7 +124,7 @@ impl Local {
 
     fn leading(limits: MemberLimits) -> Self {
         let mut host = Host::open(&[MEMBER], &[], MemberSettings { limits, ..settings() });
-        while host.log.status().leader != Some(MEMBER) {
+        while host.leader() != Some(MEMBER) {
             host.wait();
         }
         Self::of(host)
@@ -171,8 +150,8 @@ impl Local {
     /// Lets time pass until the member no longer has a leader.
     pub fn lose_leader(&self) {
         let mut host = self.host();
-        assert_ne!(host.log.status().leader, Some(MEMBER), "the only voter never loses its leadership");
-        while host.log.status().leader.is_some() {
+        assert_ne!(host.leader(), Some(MEMBER), "the only voter never loses its leadership");
+        while host.leader().is_some() {
             host.wait();
         }
     }
@@ -180,11 +159,11 @@ impl Local {
     /// Lets time pass.
     pub fn advance(&self, time: Duration) {
         let mut host = self.host();
-        let until = host.now.monotonic + time;
-        while host.log.deadline().min(host.state.deadline()) <= until {
+        let until = host.cluster.now() + time;
+        while host.deadline() <= until {
             host.wait();
         }
-        host.now.monotonic = until;
+        host.cluster.pass_until(until);
     }
 
     pub fn drained(&self) -> usize {
@@ -212,73 +191,48 @@ impl Host {
                 .collect(),
             ..Configuration::default()
         };
-        let payload = Payload::Configuration { request: None, configuration: configuration.clone() };
-        let founding = Entry { id: LogId { term: BOOTSTRAP_TERM, index: LogIndex(1) }, payload };
-        let identity = Identity { cluster: CLUSTER, member: MEMBER };
-        let recovered = Planner::bootstrap(identity, vec![founding], WalSettings::default(), [0; 32]);
-        let consensus = Settings {
-            member: MEMBER,
-            incarnation: recovered.incarnation,
-            heartbeat_interval: Duration::from_millis(100),
-            election_timeout: Duration::from_secs(1),
-            pre_vote: true,
-            advance_first_election: false,
-            priority: 1,
-            strict_reconfig: true,
-            learners_max: 1,
-            seed: [0; 32],
-            limits: Limits::default(),
-        };
-        let (now, store) = (Now::default(), MemoryStore::default());
-        let machine = MachineSettings {
-            member: MEMBER,
-            incarnation: recovered.incarnation,
-            limits: MachineLimits::default(),
-        };
-        let machine = Machine::open(machine, store.clone()).expect("an empty store opens");
-        let (log, state) = member::open(consensus, settings, recovered, configuration, machine, now);
-        let view = state.view();
-        let hub = Hub::new(HubLimits::default(), Arc::clone(&view), now);
+        let setup = Setup { cluster: CLUSTER, member: settings, ..Setup::of(configuration) };
+        let mut cluster = Cluster::new(setup, Delays::default());
+        cluster.start(MEMBER.0);
         let mut host = Self {
-            now,
-            log,
-            state,
-            hub,
-            store,
-            v2_index: watch::Sender::new(view.v2_index()),
-            view,
-            persisted: BatchNumber::default(),
-            inputs: VecDeque::new(),
-            requests_sent: 0,
-            answers: BTreeMap::new(),
+            v2_index: watch::Sender::new(cluster.view(MEMBER.0).v2_index()),
+            cluster,
             streams: BTreeMap::new(),
             streams_opened: 0,
             members_created: 0,
             drained: 0,
         };
-        host.flush_log(Vec::new());
-        host.flush_state(Vec::new());
         host.settle();
-        assert!(host.log.is_open(), "its incarnation is durable");
+        assert!(host.member().log.is_open(), "its incarnation is durable");
         host
+    }
+
+    fn member(&self) -> &cluster::Member {
+        self.cluster.member(MEMBER.0)
+    }
+
+    fn view(&self) -> Arc<View<MemoryStore>> {
+        self.cluster.view(MEMBER.0)
+    }
+
+    fn leader(&self) -> Option<MemberId> {
+        self.member().log.status().leader
+    }
+
+    fn deadline(&self) -> Monotonic {
+        self.member().log.deadline().min(self.member().state.deadline())
     }
 
     /// Sends a request to the member, and lets time pass until there is a reply.
     fn request(&mut self, body: Body, context: Context) -> Result<MemberReply, RequestError> {
-        self.requests_sent += 1;
-        let local_id = LocalRequestId(self.requests_sent);
         let deadline = context
             .deadline
-            .map(|deadline| self.now.monotonic + deadline.saturating_duration_since(Instant::now()));
-        self.process(Input::Log(LogInput::Client(Request {
-            local_id,
-            deadline,
-            require_leader: context.require_leader,
-            body,
-        })));
+            .map(|deadline| self.cluster.now() + deadline.saturating_duration_since(Instant::now()));
+        let request = self.cluster.request(MEMBER.0, body, deadline, context.require_leader);
+        self.settle();
         loop {
-            match self.answers.remove(&local_id) {
-                Some(answer) => return answer,
+            match self.cluster.take_reply(request) {
+                Some(reply) => return reply,
                 None => self.wait(),
             }
         }
@@ -286,119 +240,32 @@ impl Host {
 
     /// Lets time pass until the next timer.
     fn wait(&mut self) {
-        self.now.monotonic = self.now.monotonic.max(self.log.deadline().min(self.state.deadline()));
-        self.inputs.push_back(Input::State(StateInput::Wake));
-        self.process(Input::Log(LogInput::Wake));
-    }
-
-    /// Processes an input and everything that follows from it.
-    fn process(&mut self, input: Input) {
-        self.inputs.push_back(input);
+        self.cluster.pass_until(self.deadline());
+        self.cluster.step_state(MEMBER.0, StateInput::Wake);
+        self.cluster.step_log(MEMBER.0, LogInput::Wake);
         self.settle();
     }
 
+    /// Lets the member finish all its work, including background work.
     fn settle(&mut self) {
-        loop {
-            while let Some(input) = self.inputs.pop_front() {
-                self.step(input);
-            }
-            if !self.state.has_background_work() {
-                return;
-            }
-            self.now.monotonic = self.now.monotonic.max(self.state.deadline());
-            self.inputs.push_back(Input::State(StateInput::Wake));
+        self.cluster.settle();
+        while self.member().state.has_background_work() {
+            self.cluster.pass_until(self.member().state.deadline());
+            self.cluster.step_state(MEMBER.0, StateInput::Wake);
+            self.cluster.settle();
         }
+        self.notify_watchers();
     }
 
-    fn step(&mut self, input: Input) {
-        match input {
-            Input::Log(input) => {
-                let mut out = Vec::new();
-                self.log.step(self.now, input, &mut out);
-                self.flush_log(out);
-            }
-            Input::State(input) => {
-                let mut out = Vec::new();
-                self.state.step(self.now, input, &mut out);
-                self.flush_state(out);
-            }
-        }
-    }
-
-    fn flush_log(&mut self, mut out: Vec<LogEffect>) {
-        self.log.flush(self.now, &mut out);
-        for effect in out {
-            match effect {
-                LogEffect::Wal(WalWork::Write { number, .. }) => {
-                    self.inputs.push_back(Input::Log(LogInput::Wal(WalDone::Durable(number))))
-                }
-                LogEffect::Wal(WalWork::Read { .. }) => unreachable!("no other member needs entries"),
-                LogEffect::State(order) => self.inputs.push_back(Input::State(StateInput::Log(order))),
-                LogEffect::Reply(local_id, answer, _) => drop(self.answers.insert(local_id, answer)),
-                LogEffect::Wal(WalWork::Prepare { .. })
-                | LogEffect::Send(_)
-                | LogEffect::Connect(_)
-                | LogEffect::Event(_) => {}
-                LogEffect::Fatal(reason) => panic!("{reason}"),
-            }
-        }
-    }
-
-    fn flush_state(&mut self, mut out: Vec<StateEffect<MemoryStore>>) {
-        self.state.flush(self.now, &mut out);
-        for effect in out {
-            match effect {
-                StateEffect::Store(StoreWork::Persist { number, batch, .. }) => {
-                    self.store.write(&batch);
-                    self.persisted = number;
-                    let reader = self.store.clone();
-                    self.stored(StoreDone::Persisted { number, reader });
-                }
-                StateEffect::Store(StoreWork::Sync) => self.stored(StoreDone::Synced(self.persisted)),
-                StateEffect::Store(StoreWork::Clean(cleaning)) => {
-                    self.store.clean(cleaning);
-                    let reader = self.store.clone();
-                    self.stored(StoreDone::Cleaned { reader });
-                }
-                StateEffect::Publish(view) => {
-                    self.view = Arc::clone(&view);
-                    self.v2_index.send_if_modified(|index| {
-                        std::mem::replace(index, view.v2_index()) != view.v2_index()
-                    });
-                    self.step_hub(HubInput::<MemoryStore>::Published(view));
-                }
-                StateEffect::Reply(local_id, answer, _) => drop(self.answers.insert(local_id, answer)),
-                StateEffect::Log(report) => self.inputs.push_back(Input::Log(LogInput::State(report))),
-                StateEffect::Store(_)
-                | StateEffect::ReadChunk(_)
-                | StateEffect::Snapshot(_)
-                | StateEffect::Digest(_) => {
-                    unreachable!("no other member needs a snapshot")
-                }
-                StateEffect::Fatal(reason) => panic!("{reason}"),
-            }
-        }
-    }
-
-    fn stored(&mut self, done: StoreDone<MemoryStore>) {
-        self.inputs.push_back(Input::State(StateInput::Store(done)));
-    }
-
-    fn step_hub(&mut self, input: HubInput<MemoryStore>) {
-        let mut effects = Vec::new();
-        self.hub.step(self.now, input, &mut effects);
-        self.hub.flush(self.now, &mut effects);
-        while self.hub.deadline() <= self.now.monotonic {
-            self.hub.flush(self.now, &mut effects);
-        }
-        for effect in effects {
+    fn notify_watchers(&mut self) {
+        set(&self.v2_index, self.view().v2_index());
+        for effect in self.cluster.take_watch_responses() {
             if let Some(client) = self.streams.get(&effect.stream) {
                 client.responses.send(effect.response);
             }
         }
         for (stream, client) in &self.streams {
-            let is_full = self.hub.is_over_budget(*stream);
-            client.full.send_if_modified(|full| std::mem::replace(full, is_full) != is_full);
+            set(&client.full, self.member().hub.is_over_budget(*stream));
         }
     }
 
@@ -418,8 +285,14 @@ impl Host {
                 HubInput::<MemoryStore>::Close(stream)
             }
         };
-        self.step_hub(input);
+        self.cluster.step_hub(MEMBER.0, input);
+        self.notify_watchers();
     }
+}
+
+/// Wakes the receivers only if the value changes.
+fn set<T: Copy + PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|current| std::mem::replace(current, value) != value);
 }
 
 impl Backend for Local {
@@ -436,7 +309,7 @@ impl Backend for Local {
         }
         let mut host = self.host();
         let prepared = check_and_prepare(
-            &host.view,
+            &host.view(),
             MEMBER,
             context.caller,
             &command,
@@ -456,11 +329,11 @@ impl Backend for Local {
         if consistency == Consistency::Linearizable {
             host.request(Body::Read, context)?;
         }
-        Ok(Arc::clone(&host.view))
+        Ok(host.view())
     }
 
     fn current(&self) -> Arc<View<MemoryStore>> {
-        Arc::clone(&self.host().view)
+        self.host().view()
     }
 
     async fn lease(&self, call: LeaseCall, context: Context) -> Result<Option<LeaseTime>, RequestError> {
@@ -482,9 +355,9 @@ impl Backend for Local {
         let signed = |bytes: u64| i64::try_from(bytes).expect("a test's store is small");
         Status {
             cluster: CLUSTER,
-            raft: host.log.status(),
-            db_bytes: signed(host.store.bytes()),
-            db_bytes_in_use: signed(host.view.live_bytes()),
+            raft: host.member().log.status(),
+            db_bytes: signed(host.cluster.store(MEMBER.0).bytes()),
+            db_bytes_in_use: signed(host.view().live_bytes()),
             quota_bytes: signed(QUOTA_BYTES),
         }
     }
