@@ -9,7 +9,7 @@ mod console;
 mod data;
 mod grpc;
 mod http;
-mod store;
+pub mod store;
 pub mod table;
 mod v2;
 

@@ -112,9 +112,9 @@ pub struct Options {
     /// Measure nothing, and make one report of these JSON files. Rows of later files replace earlier ones.
     #[arg(long, num_args = 1.., value_name = "JSON")]
     merge: Vec<PathBuf>,
-    /// Also replace the benchmark page of the manual and its charts. The sections "bad-machines" and "recipes"
-    /// have parts of their own, and a run replaces only the parts that it has measured. With --merge and one file, publishes an
-    /// earlier run.
+    /// Also replace the benchmark page of the manual and its charts. The sections "features", "bad-machines" and
+    /// "recipes" have parts of their own, and a run replaces only the parts that it has measured. With --merge and one
+    /// file, publishes an earlier run.
     #[arg(long, conflicts_with_all = ["smoke", "v2", "secure", "before", "without_etcd"])]
     publish: bool,
 }

@@ -44,6 +44,9 @@ pub fn publish(report: &Report, docs: &Path) -> Result<()> {
     if !report.markdown_tables().is_empty() {
         replace(docs, |old| Ok(publish_charts(report, docs)? + after(old, ALL_FIGURES)))?;
     }
+    if !report.features.is_empty() {
+        publish_part(docs, "Features", &features(report))?;
+    }
     if report.bad_machines.is_empty() {
         Ok(())
     } else {
@@ -91,6 +94,16 @@ fn publish_charts(report: &Report, docs: &Path) -> Result<String> {
     Ok(markdown(report, &charts))
 }
 
+fn features(report: &Report) -> String {
+    let losses = report.features.iter().flat_map(features::table::losses).collect();
+    format!(
+        "{}\n\n[The method](benchmark-method.md#features) describes the data, and how to repeat the run.\n{}{}",
+        report.setting.join("\n"),
+        table_of_losses("Features for which etcd needed less CPU", losses).markdown(),
+        features::table::table(report).markdown(),
+    )
+}
+
 fn bad_machines(report: &Report) -> String {
     let mut rows = Vec::new();
     for row in &report.bad_machines {
@@ -129,7 +142,6 @@ fn omissions(report: &Report) -> Option<String> {
     let sections = [
         ("Kubernetes", report.kubernetes.len()),
         ("small values", report.speed.len()),
-        ("the features", report.features.len()),
         ("the footprint of a million keys", report.footprint.len()),
         ("more data than memory", report.large.len()),
         ("pauses during maintenance and failures", report.never_stops.len()),
@@ -182,7 +194,6 @@ fn losses(report: &Report) -> Table {
         rows.extend(loss(row, "server CPU, µs", |run| run.server_cpu_us, Better::Less));
         rows.extend(loss(row, "p99, ms", |run| run.p99_ms, Better::Less));
     }
-    rows.extend(report.features.iter().flat_map(features::table::losses));
     for row in &report.footprint {
         rows.extend(FOOTPRINTS.iter().filter_map(|(name, figure)| loss(row, name, figure, Better::Less)));
     }
@@ -221,6 +232,7 @@ pub fn loss<T>(row: &Row<T>, name: &str, figure: impl Fn(&T) -> f64, better: Bet
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::features::{store::Cpu, table::Cost};
     use crate::report::{Endurance, Figures, Measure, Outcome};
     use harness::assert_contains;
 
@@ -246,8 +258,14 @@ mod tests {
         assert_contains(&fs::read_to_string(&page)?, &["new puts", "old disks"]);
         publish_part(docs.path(), "Other", "other figures\n")?;
         publish(&bad("new disks"), docs.path())?;
+        let cost =
+            |ms| Some(Cost { usual: Cpu { ms, generator_ms: 0.0 }, tenfold: Cpu { ms, generator_ms: 0.0 } });
+        publish(&Report { features: rows("hash", cost(1.0), cost(2.0)), ..empty() }, docs.path())?;
         let text = fs::read_to_string(&page)?;
-        assert_contains(&text, &["new puts", "new disks, 1 member: lost leases", "other figures"]);
+        assert_contains(
+            &text,
+            &["new puts", "new disks, 1 member: lost leases", "other figures", "hash, 1 member: CPU, ms"],
+        );
         assert!(!text.contains("old puts") && !text.contains("old disks") && chart.exists(), "{text}");
         Ok(())
     }

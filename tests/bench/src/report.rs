@@ -473,13 +473,13 @@ impl Report {
     }
 
     pub fn markdown(&self) -> String {
-        let apart =
-            [self.endurance(), recipes::table(self)].into_iter().filter(|table| !table.rows.is_empty());
+        let apart = [features::table::table(self), self.endurance(), recipes::table(self)];
+        let apart = apart.into_iter().filter(|table| !table.rows.is_empty());
         let apart: String = apart.map(|table| table.markdown()).collect();
         format!("{}\n{}{apart}", self.setting.join(" "), self.markdown_tables())
     }
 
-    /// All tables but [`Self::endurance`] and [`recipes::table`], which the manual shows apart.
+    /// All tables but [`features::table::table`], [`Self::endurance`] and [`recipes::table`], which the manual shows apart.
     pub fn markdown_tables(&self) -> String {
         let [ceilings, threads] = counts::tables(self);
         let tables = [
@@ -487,7 +487,6 @@ impl Report {
             self.latencies(),
             ceilings,
             threads,
-            features::table::table(self),
             self.footprints(),
             self.large_stores(),
             self.pauses(),

@@ -44,7 +44,7 @@ pub fn table(report: &Report) -> Table {
         vec!["generator ×10 ms".into()],
     ];
     Table {
-        title: "Features".into(),
+        title: "CPU of each feature".into(),
         explanation: "CPU time of one member, plus that of the command if there is one, at the usual size and at \
             ten times that size (×10). Rows of small calls then make ten times as many calls, so a growth of 10 \
             is linear. A cell is empty if etcd lacks the feature. For v2, etcd has the version 3.4.",
