@@ -169,8 +169,10 @@ fn try_restore(
                 || hash_of_empty_etcd(&view, compacted).map_err(read)? == expected.hash,
         )
     };
+    let [likely, other]: [&dyn Fn() -> Result<bool>; 2] =
+        if is_etcd { [&is_of_etcd, &is_of_quorate] } else { [&is_of_quorate, &is_of_etcd] };
     ensure!(
-        if is_etcd { is_of_etcd()? || is_of_quorate()? } else { is_of_quorate()? || is_of_etcd()? },
+        likely()? || other()?,
         "the restored data differs from that of the cluster (HashKV at revision {revision}): compare the \
          members with `quorate endpoint hashkv --cluster`"
     );
