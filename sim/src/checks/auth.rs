@@ -170,10 +170,10 @@ impl AuthChecks {
             .map(AsRef::as_ref)
             .find(|key| !self.any_caller(op, |caller| rules.allows(caller, key, false)))
         {
-            let key = String::from_utf8_lossy(key).into_owned();
+            let key = words::key(key);
             let text = about!(
                 [member, op],
-                "{member} returns {key} for operation {op}, without read permission \
+                "{member} returns the {key} for operation {op}, without read permission \
                  after entry {applied}"
             );
             cluster.verdict.report(Checker::Auth, text);

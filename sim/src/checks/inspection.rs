@@ -220,7 +220,7 @@ fn pages<T, C>(mut read: impl FnMut(Option<C>) -> Checked<(Vec<T>, Option<C>)>) 
 }
 
 fn key(key: &Bytes) -> String {
-    format!("key {}", words::quoted(key))
+    words::key(key)
 }
 
 fn compare<T: PartialEq>(

@@ -4,6 +4,7 @@ use crate::checks::check::{Check, ClusterView};
 use crate::engine::checker::Checker;
 use crate::member::event::Event;
 use crate::member::volume::keys;
+use crate::recording::words;
 
 /// A member that has acknowledged a put has every earlier key of its disk, and none of another tenant.
 pub(crate) struct LineageCheck;
@@ -15,17 +16,19 @@ impl Check for LineageCheck {
             return;
         }
         let served = keys(&cluster.members.process(member).view);
-        let is_own =
-            |key: &str| key.split_once('/').is_some_and(|(tenant, _)| host.tenant.starts_with(tenant));
+        let is_own = |key: &[u8]| {
+            let slash = key.iter().position(|byte| *byte == b'/');
+            slash.is_some_and(|slash| host.tenant.as_bytes().starts_with(&key[..slash]))
+        };
         if let Some(key) = served.iter().find(|key| !is_own(key)) {
             cluster.verdict.blame(
                 Checker::Lineage,
                 member,
-                format!("serves the key {key} of another cluster"),
+                format!("serves the {} of another cluster", words::key(key)),
             );
         }
         if let Some(key) = host.keys.difference(&served).next() {
-            cluster.verdict.blame(Checker::LastCopy, member, format!("has dropped the key {key}"));
+            cluster.verdict.blame(Checker::LastCopy, member, format!("has dropped the {}", words::key(key)));
         }
     }
 }

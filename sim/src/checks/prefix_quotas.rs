@@ -8,6 +8,7 @@ use crate::checks::check::{Check, ClusterView};
 use crate::engine::checker::Checker;
 use crate::engine::text::Text;
 use crate::member::event::Event;
+use crate::recording::words;
 use bytes::Bytes;
 use keys::Keys;
 use quorate_core::command::{ApplyError, Command, decode_with_header};
@@ -53,7 +54,7 @@ impl Check for PrefixQuotaCheck {
 
     fn unfinished(&self, _: &ClusterView) -> Option<Text> {
         let (prefix, _) = self.quotas.iter().find(|(_, account)| account.written > 0)?;
-        Some(Text::from(format!("the period of the quota of \"{}\" does not end", prefix.escape_ascii())))
+        Some(Text::from(format!("the period of the quota of {} does not end", words::quoted(prefix))))
     }
 }
 
@@ -81,8 +82,8 @@ impl PrefixQuotaCheck {
         let exceeded = &self.outcomes[&index].exceeded;
         match refused {
             None => {
-                let prefix = exceeded.first()?.escape_ascii();
-                Some(format!("applies entry {index}, which exceeds the quota of \"{prefix}\""))
+                let prefix = words::quoted(exceeded.first()?);
+                Some(format!("applies entry {index}, which exceeds the quota of {prefix}"))
             }
             Some(ApplyError::QuotaExceeded(named)) if !exceeded.contains(&named.prefix) => {
                 Some(format!("rejects entry {index}, although it fits: {named}"))
@@ -100,8 +101,8 @@ impl PrefixQuotaCheck {
         let usage = Vec::from_iter(usage);
         let in_words = |usage: &[(Quota, [u64; 3])]| {
             let each = usage.iter().map(|(quota, [keys, bytes, written])| {
-                let prefix = String::from_utf8_lossy(quota.prefix.as_ref());
-                format!("\"{prefix}\" with {keys} keys, {bytes} bytes and {written} written bytes")
+                let prefix = words::quoted(&quota.prefix);
+                format!("{prefix} with {keys} keys, {bytes} bytes and {written} written bytes")
             });
             Vec::from_iter(each).join("; ")
         };

@@ -143,8 +143,8 @@ impl Replay<'_> {
         let got = listing.clone().map_err(|error| (error.code, error.cause));
         ensure!(
             got == expected,
-            "read \"{}\" at index {index} as {}, but the log has {}",
-            path.or_slash(),
+            "read {} at index {index} as {}, but the log has {}",
+            words::quoted(path.or_slash()),
             describe(&got, v2_words::listing),
             describe(&expected, v2_words::listing)
         );

@@ -2,6 +2,7 @@
 
 use crate::checks::check::{Check, ClusterView};
 use crate::engine::text::{Text, about};
+use crate::recording::words;
 use quorate_core::types::WallMs;
 use quorate_core::v2::{Listing, NodePath};
 
@@ -18,8 +19,12 @@ impl Check for V2ExpiryCheck {
             .min()?;
         let member = cluster.members.alive().find(|member| cluster.members[*member].leads())?;
         let root = cluster.members.process(member).view.v2_get(&NodePath::default(), true, u64::MAX).ok()?;
-        let path = expired(&root, now)?.or_slash();
-        Some(about!([member], "{member} keeps the v2 node \"{path}\" after its time to live"))
+        let path = expired(&root, now)?;
+        Some(about!(
+            [member],
+            "{member} keeps the v2 node {} after its time to live",
+            words::quoted(path.or_slash())
+        ))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Converts the writes of locks and elections into requests of the checker.
 
+use crate::recording::words;
 use quorate_checker::history::{self, Order, Relation, Request, Target};
 use quorate_core::command::{Command, Compare, CompareResult, CompareTarget, Op, SortOrder, SortTarget, Txn};
 use quorate_core::types::KeyRange;
@@ -8,7 +9,7 @@ pub fn lock_write(command: &Command) -> Request {
     match command {
         Command::Txn(txn) => Request::Txn(checker_txn(txn)),
         Command::DeleteRange(delete) => checker_op(&Op::DeleteRange(delete.clone())),
-        other => unreachable!("a lock call with a lease proposes {other:?}"),
+        other => unreachable!("a lock call with a lease proposes {}", words::variant(other)),
     }
 }
 
@@ -32,7 +33,11 @@ fn checker_keys(range: &KeyRange) -> history::Keys {
 
 fn checker_compare(compare: &Compare) -> history::Compare {
     let (CompareResult::Equal, CompareTarget::Create(created)) = (compare.result, &compare.target) else {
-        unreachable!("no client compares {compare:?}")
+        unreachable!(
+            "no client compares {} with {}",
+            words::variant(&compare.target),
+            words::variant(compare.result)
+        )
     };
     history::Compare {
         keys: checker_keys(&compare.range),

@@ -3,6 +3,7 @@
 use crate::clients::workload::{Action, ActionResult, Port};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Rng;
+use crate::recording::words;
 use bytes::Bytes;
 use quorate_checker::history::{Compare, Keys, Outcome, Put, Relation, Request, Response, Target, Txn};
 use quorate_core::kv::lock_queue::{Leader, QueueKey, prefix, queue_key};
@@ -73,7 +74,7 @@ impl LockCall {
     async fn send(self, port: &Port, member: usize) -> LockReply {
         match port.perform(Action::Lock { member, op: port.next_op(), call: self }).await {
             ActionResult::Lock(reply) => reply,
-            other => unreachable!("a lock call is answered by its reply, not by {other:?}"),
+            other => unreachable!("a lock call is answered by its reply, not by {}", words::variant(other)),
         }
     }
 }

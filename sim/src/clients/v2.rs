@@ -5,7 +5,7 @@
 use crate::clients::workload::{Action, ActionResult, Port};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Rng;
-use crate::recording::v2_words;
+use crate::recording::{v2_words, words};
 use crate::setting::mix::Mix;
 use bytes::Bytes;
 use quorate_checker::history::OpId;
@@ -47,13 +47,13 @@ impl Display for V2Call {
             Self::Change(request) => f.write_str(&v2_words::request(request)),
             Self::Get { path, recursive, quorum } => {
                 let quorum = if *quorum { " with a quorum" } else { "" };
-                write!(f, "v2 get \"{}\"{}{quorum}", path.or_slash(), below(*recursive))
+                write!(f, "v2 get {}{}{quorum}", words::quoted(path.or_slash()), below(*recursive))
             }
             Self::Wait { point, from } => {
                 write!(
                     f,
-                    "v2 wait for \"{}\"{} from index {from}",
-                    point.path.or_slash(),
+                    "v2 wait for {}{} from index {from}",
+                    words::quoted(point.path.or_slash()),
                     below(point.recursive)
                 )
             }

@@ -6,6 +6,7 @@ use crate::clients::requests::{LONG_LEASES, RequestDraw, Seen, lease_request, ne
 use crate::clients::v2;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::randomness::Rng;
+use crate::recording::words;
 use crate::setting::mix::{Mix, WorkloadShape};
 use quorate_checker::history::{Delivery, OpId, Outcome, Refused, Request, Response, Watch};
 use serde::{Deserialize, Serialize};
@@ -118,7 +119,7 @@ impl Port {
         self.learn(&result);
         match result {
             ActionResult::Outcome(outcome) => outcome,
-            other => unreachable!("a call is answered by its outcome, not by {other:?}"),
+            other => unreachable!("a call is answered by its outcome, not by {}", words::variant(other)),
         }
     }
 
@@ -215,7 +216,7 @@ pub async fn observe(port: Port, seen: Rc<RefCell<Seen>>, mut rng: Rng, mix: Mix
                 port.sleep(rng.between(100 * MILLISECOND, 400 * MILLISECOND)).await;
                 continue;
             }
-            other => unreachable!("a watch is answered by its outcome, not by {other:?}"),
+            other => unreachable!("a watch is answered by its outcome, not by {}", words::variant(other)),
         }
         if rng.permille(400) {
             port.mailbox.borrow_mut().signals.push_back(Signal::Progress { watch: op });

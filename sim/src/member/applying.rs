@@ -6,6 +6,7 @@ use crate::engine::text::about;
 use crate::member::hosts::Hosts;
 use crate::member::start::{Question, Start};
 use crate::member::timer::Job;
+use crate::recording::words;
 use quorate_core::cluster::auto_join::{
     Applicant, Application, Decision, JoinReply, id_to_keep, seat, sponsor,
 };
@@ -112,7 +113,8 @@ impl Hosts<'_> {
                 Err(reply) => {
                     let lost = self.world.members[member].keys.difference(&host.keys).next();
                     if let (JoinReply::Accepted(_), Some(key)) = (&reply, lost) {
-                        let text = format!("gives up its disk for a cluster that lacks {key}");
+                        let text =
+                            format!("gives up its disk for a cluster that lacks the {}", words::key(key));
                         self.world.verdict.blame(Checker::LastCopy, member, text);
                     }
                     return Some(reply);

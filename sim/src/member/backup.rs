@@ -63,7 +63,7 @@ impl Hosts<'_> {
             return None;
         };
         if let Some(key) = host.keys.difference(&volume.keys).next() {
-            let text = format!("replaces its disk by a backup that lacks {key}");
+            let text = format!("replaces its disk by a backup that lacks the {}", words::key(key));
             self.world.verdict.blame(Checker::LastCopy, member, text);
         }
         host.replace_files(volume);

@@ -10,7 +10,7 @@ use quorate_testkit::disk::SimDisk;
 use std::collections::BTreeSet;
 use std::mem::replace;
 
-pub(crate) type Keys = BTreeSet<String>;
+pub(crate) type Keys = BTreeSet<Vec<u8>>;
 
 /// The small files of a data directory. Each is replaced in one durable step.
 #[derive(Clone, Debug, Default)]
@@ -75,5 +75,5 @@ pub(crate) fn all_keys() -> KeyRange {
 pub(crate) fn keys(view: &View<MemoryStore>) -> Keys {
     let all = Range { range: all_keys(), ..Range::default() };
     let found = view.range(&all).map(|reply| reply.kvs).unwrap_or_default();
-    found.iter().map(|kv| String::from_utf8_lossy(&kv.key()).into_owned()).collect()
+    found.iter().map(|kv| kv.key().to_vec()).collect()
 }

@@ -31,10 +31,10 @@ pub fn of(view: &View<MemoryStore>) -> Contents {
     for kv in keys.iter().flat_map(|reply| &reply.kvs).filter_map(|kv| kv.decode()) {
         let text =
             format!("created {}, modified {}, version {}", kv.create_revision, kv.mod_revision, kv.version);
-        items.insert(Text::from(format!("key \"{}\"", kv.key.escape_ascii())).with(kv.key.to_vec()), text);
+        items.insert(Text::from(words::key(&kv.key)).with(kv.key.to_vec()), text);
     }
     for (id, lease) in view.leases() {
-        let keys = words::list(view.lease_keys(id).map(|key| format!("\"{}\"", key.escape_ascii())));
+        let keys = words::list(view.lease_keys(id).map(words::quoted));
         let left = lease.remaining_s.map_or_else(String::new, |left| format!(", {left} s left"));
         items.insert(about!([id], "lease {id}"), format!("{} s{left}, keys {keys}", lease.ttl_s));
     }

@@ -7,7 +7,7 @@ use quorate_core::command::{Checkpointed, Command};
 use quorate_core::consensus::Configuration;
 use quorate_core::kv::auth::{AuthChange, Permission};
 use quorate_core::kv::mvcc::EncodedKeyValue;
-use quorate_core::kv::quota::QuotaChange;
+use quorate_core::kv::quota::{Quota, QuotaChange};
 use quorate_core::types::{KeyRange, LogId, MemberId};
 use std::fmt::{Debug, Display};
 use std::time::Duration;
@@ -25,6 +25,11 @@ pub fn duration(duration: Duration) -> String {
 /// A key, a value or a name in quotation marks.
 pub fn quoted(bytes: impl AsRef<[u8]>) -> String {
     format!("\"{}\"", bytes.as_ref().escape_ascii())
+}
+
+/// `key "k07"`. A report follows a key that a violation mentions in this form.
+pub fn key(bytes: impl AsRef<[u8]>) -> String {
+    format!("key {}", quoted(bytes))
 }
 
 pub fn or_none(value: Option<impl Display>) -> String {
@@ -108,9 +113,18 @@ fn keys(range: &KeyRange) -> String {
     let end = match &range.end[..] {
         [] => String::new(),
         [0] => "..".into(),
-        end => format!("..'{}'", end.escape_ascii()),
+        end => format!("..{}", quoted(end)),
     };
-    format!("'{}'{end}", range.key.escape_ascii())
+    quoted(&range.key) + &end
+}
+
+fn quota(Quota { prefix, bytes, keys, written }: &Quota) -> String {
+    let limits = [
+        keys.map(|keys| format!("{keys} keys")),
+        bytes.map(|bytes| format!("{bytes} bytes")),
+        written.map(|rate| format!("{} written bytes in {} s", rate.bytes, rate.period_s)),
+    ];
+    format!("the quota of {} to {}", quoted(prefix), list(limits.into_iter().flatten()))
 }
 
 /// A command that is no operation of a client.
@@ -152,7 +166,7 @@ pub fn command(command: &Command) -> String {
         Command::Superseded(_) => "raise the alarm for newer data".into(),
         Command::AnnounceLevel(level) => format!("n{} supports feature level {}", level.member, level.newest),
         Command::FinalizeUpgrade(level) => format!("finalize the upgrade to feature level {level}"),
-        Command::Quota(QuotaChange::Set(quota)) => format!("set {quota:?}"),
+        Command::Quota(QuotaChange::Set(limits)) => format!("set {}", quota(limits)),
         Command::Quota(QuotaChange::Tick) => "begin and end the periods of quotas".into(),
         Command::BumpRevision(bump) => format!("raise the revision by {}", bump.revisions),
         Command::Import(_) => "a step of an import".into(),

@@ -8,6 +8,7 @@ use crate::engine::text::about;
 use crate::faults::scene::{Action, Scene};
 use crate::member::host::Member;
 use crate::member::volume::{Keys, Volume};
+use crate::recording::words;
 use quorate_core::command::{Alarm, AlarmChange, AlarmKind, Command};
 use quorate_core::types::MemberId;
 
@@ -89,7 +90,10 @@ pub(super) async fn check_writers(stage: &Stage, hosts: &[usize], keys: &Keys, s
         if stage.with(move |scene| scene.script::<Writers>().has_acknowledged(at, since)).await
             && let Some(key) = keys.difference(&keys_of(stage, at).await).next()
         {
-            return Err((Checker::WentBack, about!([at], "{at} lacks the key {key}, but accepts writes")));
+            return Err((
+                Checker::WentBack,
+                about!([at], "{at} lacks the {}, but accepts writes", words::key(key)),
+            ));
         }
     }
     Ok(())
@@ -377,7 +381,10 @@ async fn lose_all_disks(stage: &Stage, keys: &Keys) -> Checked<[Volume; 3]> {
     stage.start(&ALL).await;
     stage.serve(&ALL).await?;
     if let Some(key) = keys.difference(&keys_of(stage, 0).await).next() {
-        return Err((Checker::LastCopy, format!("the restored cluster lacks the saved key {key}").into()));
+        return Err((
+            Checker::LastCopy,
+            format!("the restored cluster lacks the saved {}", words::key(key)).into(),
+        ));
     }
     if stage.with(move |scene| scene.members.process(0).view.compact_revision() < seen).await {
         return Err((
