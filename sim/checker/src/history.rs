@@ -9,6 +9,7 @@
 //! is read. [`Store`] says which other changes the store may have.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The id of an operation, unique in a history.
 pub type OpId = u64;
@@ -73,7 +74,7 @@ pub enum Refused {
 
 /// `end`: `None` for the single key, `Some(vec![])` for all keys from `key` on, otherwise the range `[key,
 /// end)`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keys {
     #[serde(with = "text")]
@@ -443,8 +444,9 @@ impl Request {
         }
     }
 
-    /// Like [`Self::parts`], but only those that were executed, each with its response.
-    pub(crate) fn executed<'a>(&'a self, response: &'a Response) -> Vec<(&'a Self, &'a Response)> {
+    /// The request itself, or for a txn the operations that were executed, each with its response.
+    #[must_use]
+    pub fn executed<'a>(&'a self, response: &'a Response) -> Vec<(&'a Self, &'a Response)> {
         match (self, response) {
             (Self::Txn(txn), Response::Txn { succeeded, responses, .. }) => {
                 let branch = if *succeeded { &txn.success } else { &txn.failure };
@@ -455,7 +457,8 @@ impl Request {
     }
 
     /// The lease that this request names. Not for txns.
-    pub(crate) fn lease(&self) -> Option<i64> {
+    #[must_use]
+    pub fn lease(&self) -> Option<i64> {
         match self {
             Self::Put(Put { lease, .. })
             | Self::LeaseGrant { lease, .. }
@@ -493,6 +496,22 @@ impl Response {
             Self::DeleteRange { deleted, .. } => *deleted > 0,
             Self::Txn { responses, .. } => responses.iter().any(Self::has_written),
             _ => false,
+        }
+    }
+
+    /// The keys that only one of two responses has, or that they have in different versions.
+    pub(crate) fn differing_keys(&self, other: &Self) -> Vec<Key> {
+        let (ours, theirs) = (self.key_values(), other.key_values());
+        let keys: BTreeSet<&Key> = ours.symmetric_difference(&theirs).map(|kv| &kv.key).collect();
+        keys.into_iter().cloned().collect()
+    }
+
+    fn key_values(&self) -> BTreeSet<&KeyValue> {
+        match self {
+            Self::Range { kvs, .. } | Self::DeleteRange { prev_kvs: kvs, .. } => kvs.iter().collect(),
+            Self::Put { prev_kv, .. } => prev_kv.iter().collect(),
+            Self::Txn { responses, .. } => responses.iter().flat_map(Self::key_values).collect(),
+            _ => BTreeSet::new(),
         }
     }
 }

@@ -168,6 +168,12 @@ impl<'a> LogOrder<'a> {
         Violation::new(property, operations, revision, text.into() + &self.around(place))
     }
 
+    fn wrong_response(&self, operation: &Operation<'_>, place: LogPlace, expected: &Response, got: &Response) -> Violation {
+        let text = format!("{operation} should have returned {}", short(expected));
+        let violation = self.violation(Property::Response, [operation.id], Some(got.revision()), place, text);
+        Violation { keys: expected.differing_keys(got), ..violation }
+    }
+
     /// A client has seen a revision that the log never reaches. `who_saw`: a subject and a verb.
     pub(crate) fn beyond_end(&self, op: OpId, revision: i64, who_saw: &str) -> Violation {
         let text = format!("{who_saw} revision {revision}, but the log ends at revision {}", self.last());
@@ -201,7 +207,12 @@ impl<'a> LogOrder<'a> {
             if response.revision() < FIRST_REVISION {
                 return Err(wrong(format!("{operation} returned an impossible revision")));
             }
-            check_read(&self.model, operation, response).map_err(wrong)?;
+            // The newest state of the model must give the same response.
+            match self.model.evaluate(operation.request, self.last(), NEVER_COMPACTED) {
+                Ok(expected) if same(&expected.response, response, false) => {}
+                Ok(expected) => return Err(self.wrong_response(operation, place, &expected.response, response)),
+                Err(refused) => return Err(wrong(format!("{operation} should have failed: {}", short(&refused)))),
+            }
         }
         Ok(())
     }
@@ -262,8 +273,7 @@ impl<'a> LogOrder<'a> {
             (_, Outcome::Unknown) | (Err(Refused::Other(_)), Outcome::Refused(Refused::Other(_))) => {}
             (Ok(expected), Outcome::Ok { response, .. }) => {
                 if !same(expected, response, false) {
-                    let text = format!("{operation} should have returned {}", short(expected));
-                    return wrong(Property::Response, response.revision(), text);
+                    return Err(self.wrong_response(operation, place, expected, response));
                 }
             }
             (Err(refused), Outcome::Refused(reported)) if refused == reported => {}
@@ -332,14 +342,5 @@ pub(crate) fn same(expected: &Response, got: &Response, nested: bool) -> bool {
                 && expected.iter().zip(responses).all(|(expected, got)| same(expected, got, true))
         }
         _ => expected == got,
-    }
-}
-
-/// The newest state of the model must give the same response.
-fn check_read(model: &Model, operation: &Operation<'_>, response: &Response) -> Result<(), String> {
-    match model.evaluate(operation.request, model.revision(), NEVER_COMPACTED) {
-        Ok(evaluation) if same(&evaluation.response, response, false) => Ok(()),
-        Ok(evaluation) => Err(format!("{operation} should have returned {}", short(&evaluation.response))),
-        Err(refused) => Err(format!("{operation} should have failed: {}", short(&refused))),
     }
 }

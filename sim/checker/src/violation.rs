@@ -1,6 +1,6 @@
 //! Violations: the guarantee, the operations, and an explanation.
 
-use crate::history::OpId;
+use crate::history::{Key, OpId};
 use std::fmt;
 
 pub(crate) type Checked<T = ()> = Result<T, Violation>;
@@ -12,6 +12,10 @@ pub struct Violation {
     pub operations: Vec<OpId>,
     /// The revision of the contradiction, if it has one.
     pub revision: Option<i64>,
+    /// The keys that are wrong or missing, if the check can tell them from the other keys of the operation.
+    pub keys: Vec<Key>,
+    /// The wrong delivery of a watch, counted from 0.
+    pub delivery: Option<usize>,
     pub explanation: String,
 }
 
@@ -124,6 +128,6 @@ impl Violation {
         revision: Option<i64>,
         explanation: impl Into<String>,
     ) -> Self {
-        Self { property, operations: operations.into(), revision, explanation: explanation.into() }
+        Self { property, operations: operations.into(), revision, keys: Vec::new(), delivery: None, explanation: explanation.into() }
     }
 }

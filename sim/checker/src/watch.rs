@@ -69,19 +69,8 @@ impl<'a> WatchCheck<'a> {
 
     fn run(mut self, counters: &mut WatchCounters) -> Checked {
         for (number, &(place, delivery)) in self.watch.deliveries.iter().enumerate() {
-            if self.over {
-                let text = format!("delivered {} after it had ended", short(delivery));
-                return Err(self.violation(Property::WatchCancel, None, text));
-            }
-            match delivery {
-                Delivery::Events { revision, events } => {
-                    self.on_events(number, place, *revision, events)?;
-                    counters.events += events.len() as u64;
-                }
-                Delivery::Progress { revision } => self.on_progress(*revision)?,
-                Delivery::Compacted { compact_revision } => self.on_compacted(place, *compact_revision)?,
-                Delivery::Closed => self.over = true,
-            }
+            self.on_delivery(number, place, delivery).map_err(|violation| Violation { delivery: Some(number), ..violation })?;
+            counters.events += events(delivery).len() as u64;
         }
         if !self.over
             && let Some(revision) = self.next_due()
@@ -90,6 +79,20 @@ impl<'a> WatchCheck<'a> {
         }
         counters.steps += self.watch.deliveries.len() as u64
             + u64::try_from(self.searched - self.from.max(self.model.first())).unwrap_or(0);
+        Ok(())
+    }
+
+    fn on_delivery(&mut self, number: usize, place: Place, delivery: &Delivery) -> Checked {
+        if self.over {
+            let text = format!("delivered {} after it had ended", short(delivery));
+            return Err(self.violation(Property::WatchCancel, None, text));
+        }
+        match delivery {
+            Delivery::Events { revision, events } => self.on_events(number, place, *revision, events)?,
+            Delivery::Progress { revision } => self.on_progress(*revision)?,
+            Delivery::Compacted { compact_revision } => self.on_compacted(place, *compact_revision)?,
+            Delivery::Closed => self.over = true,
+        }
         Ok(())
     }
 
@@ -259,7 +262,10 @@ impl<'a> WatchCheck<'a> {
 
     fn violation(&self, property: Property, revision: Option<i64>, text: String) -> Violation {
         let text = format!("watch {} ({}) {text}", self.watch.id, short(self.watch.request));
-        Violation::new(property, [self.watch.id], revision, text)
+        let changes = revision.into_iter().flat_map(|revision| self.model.changed_keys(revision));
+        let wanted = changes.filter(|(key, deleted)| self.watch.request.wants(key, *deleted));
+        let keys = wanted.map(|(key, _)| key.clone()).collect();
+        Violation { keys, ..Violation::new(property, [self.watch.id], revision, text) }
     }
 }
 
