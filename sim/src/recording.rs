@@ -7,6 +7,7 @@ pub mod contents;
 pub mod members;
 mod messages;
 pub mod operations;
+pub mod subjects;
 pub mod trace;
 pub mod v2_words;
 pub mod words;
@@ -17,7 +18,7 @@ use crate::engine::text::Text;
 use contents::Contents;
 pub(crate) use members::Sample;
 use members::Tracker;
-use quorate_checker::history::OpId;
+use quorate_checker::history::{OpId, Request};
 use quorate_core::consensus::Envelope;
 use quorate_core::kv::auth::UserId;
 use quorate_core::types::Revision;
@@ -45,6 +46,12 @@ pub struct Recording {
     pub users: BTreeMap<UserId, Text>,
     /// The request of each operation.
     pub calls: BTreeMap<OpId, Text>,
+    /// The open txns and deletes. Only their responses show which keys they have written.
+    conditional: BTreeMap<OpId, Request>,
+    /// The keys that each txn, delete or rejected operation has written, according to its response.
+    pub written: BTreeMap<OpId, Vec<Subject>>,
+    /// The number of responses that each watch has delivered.
+    deliveries: BTreeMap<OpId, usize>,
     /// Each message, and the place of its note.
     sent: Vec<(Envelope, usize)>,
     /// The index and the term of every entry that any member has had.

@@ -6,6 +6,7 @@ mod page;
 mod selection;
 mod terminal;
 mod timeline;
+mod trail;
 
 use crate::checks::history::check_history;
 use crate::engine::checker::Checker;

@@ -168,7 +168,13 @@ impl<'a> LogOrder<'a> {
         Violation::new(property, operations, revision, text.into() + &self.around(place))
     }
 
-    fn wrong_response(&self, operation: &Operation<'_>, place: LogPlace, expected: &Response, got: &Response) -> Violation {
+    fn wrong_response(
+        &self,
+        operation: &Operation<'_>,
+        place: LogPlace,
+        expected: &Response,
+        got: &Response,
+    ) -> Violation {
         let text = format!("{operation} should have returned {}", short(expected));
         let violation = self.violation(Property::Response, [operation.id], Some(got.revision()), place, text);
         Violation { keys: expected.differing_keys(got), ..violation }
@@ -210,8 +216,12 @@ impl<'a> LogOrder<'a> {
             // The newest state of the model must give the same response.
             match self.model.evaluate(operation.request, self.last(), NEVER_COMPACTED) {
                 Ok(expected) if same(&expected.response, response, false) => {}
-                Ok(expected) => return Err(self.wrong_response(operation, place, &expected.response, response)),
-                Err(refused) => return Err(wrong(format!("{operation} should have failed: {}", short(&refused)))),
+                Ok(expected) => {
+                    return Err(self.wrong_response(operation, place, &expected.response, response));
+                }
+                Err(refused) => {
+                    return Err(wrong(format!("{operation} should have failed: {}", short(&refused))));
+                }
             }
         }
         Ok(())

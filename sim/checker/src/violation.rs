@@ -128,6 +128,13 @@ impl Violation {
         revision: Option<i64>,
         explanation: impl Into<String>,
     ) -> Self {
-        Self { property, operations: operations.into(), revision, keys: Vec::new(), delivery: None, explanation: explanation.into() }
+        Self {
+            property,
+            operations: operations.into(),
+            revision,
+            keys: Vec::new(),
+            delivery: None,
+            explanation: explanation.into(),
+        }
     }
 }

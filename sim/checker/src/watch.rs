@@ -69,7 +69,8 @@ impl<'a> WatchCheck<'a> {
 
     fn run(mut self, counters: &mut WatchCounters) -> Checked {
         for (number, &(place, delivery)) in self.watch.deliveries.iter().enumerate() {
-            self.on_delivery(number, place, delivery).map_err(|violation| Violation { delivery: Some(number), ..violation })?;
+            self.on_delivery(number, place, delivery)
+                .map_err(|violation| Violation { delivery: Some(number), ..violation })?;
             counters.events += events(delivery).len() as u64;
         }
         if !self.over
@@ -154,7 +155,9 @@ impl<'a> WatchCheck<'a> {
             };
             let text =
                 format!("delivered {}, but {} belong together", short(&List(group)), short(&List(&due)));
-            return Err(self.violation(property, Some(revision), text));
+            let wrong = due.iter().filter(|due| !came(due)).chain(group.iter().filter(|got| !found(got)));
+            let keys = wrong.map(|event| event.kv.key.clone()).collect();
+            return Err(Violation { keys, ..self.violation(property, Some(revision), text) });
         }
         for (due, got) in due.iter().zip(group) {
             self.check_previous(place, due, got)?;
@@ -176,7 +179,8 @@ impl<'a> WatchCheck<'a> {
             List(got.prev_kv.as_slice()),
             List(expected.as_slice())
         );
-        Err(self.violation(Property::WatchPreviousValue, Some(revision), text))
+        let keys = vec![due.kv.key.clone()];
+        Err(Violation { keys, ..self.violation(Property::WatchPreviousValue, Some(revision), text) })
     }
 
     /// Whether a compaction at a fitting revision can have happened before `place`.

@@ -5,6 +5,7 @@ use crate::checks::invariants::Invariants;
 use crate::checks::v2;
 use crate::clients::v2::is_op;
 use crate::engine::checker::Checker;
+use crate::engine::subject::Subject;
 use crate::engine::text::{Text, about};
 use quorate_checker::history::{OpId, Record, Store};
 use quorate_checker::{Entry, Failure, Property, Step, Violation, Witness, check, search};
@@ -84,7 +85,11 @@ pub fn check_history(recorded: &Recorded, ignored: Option<Checker>) -> Option<(C
         .and_then(|stats| check_without_log(recorded).map(|()| stats));
     let (checker, text) = match checked {
         Err(violation) => {
-            let text = Text::from(violation.to_string()).with_all(violation.operations);
+            let delivery = violation.operations.first().zip(violation.delivery);
+            let text = Text::from(violation.to_string())
+                .with_all(delivery.map(|(watch, number)| Subject::Delivery(*watch, number)))
+                .with_all(violation.operations)
+                .with_all(violation.keys);
             (checker_for(violation.property), text.with_all(violation.revision.map(Revision)))
         }
         Ok(stats) => match stats.behind.iter().find(|(op, _)| recorded.open.contains(op)) {

@@ -20,11 +20,12 @@ impl Check for V2ExpiryCheck {
         let member = cluster.members.alive().find(|member| cluster.members[*member].leads())?;
         let root = cluster.members.process(member).view.v2_get(&NodePath::default(), true, u64::MAX).ok()?;
         let path = expired(&root, now)?;
-        Some(about!(
+        let text = about!(
             [member],
             "{member} keeps the v2 node {} after its time to live",
             words::quoted(path.or_slash())
-        ))
+        );
+        Some(text.with(path.clone()))
     }
 }
 

@@ -1,9 +1,9 @@
 //! Converts the writes of locks and elections into requests of the checker.
 
+use crate::recording::subjects::checker_keys;
 use crate::recording::words;
 use quorate_checker::history::{self, Order, Relation, Request, Target};
 use quorate_core::command::{Command, Compare, CompareResult, CompareTarget, Op, SortOrder, SortTarget, Txn};
-use quorate_core::types::KeyRange;
 
 pub fn lock_write(command: &Command) -> Request {
     match command {
@@ -20,15 +20,6 @@ fn checker_txn(txn: &Txn) -> history::Txn {
         success: ops(&txn.success),
         failure: ops(&txn.failure),
     }
-}
-
-fn checker_keys(range: &KeyRange) -> history::Keys {
-    let end = match &range.end[..] {
-        b"" => None,
-        b"\0" => Some(Vec::new()),
-        end => Some(end.to_vec()),
-    };
-    history::Keys { key: range.key.to_vec(), end }
 }
 
 fn checker_compare(compare: &Compare) -> history::Compare {

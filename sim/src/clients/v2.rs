@@ -5,6 +5,7 @@
 use crate::clients::workload::{Action, ActionResult, Port};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Rng;
+use crate::engine::text::Text;
 use crate::recording::{v2_words, words};
 use crate::setting::mix::Mix;
 use bytes::Bytes;
@@ -38,6 +39,15 @@ pub enum Outcome {
     /// The request certainly had no effect.
     Refused(String),
     Unknown,
+}
+
+impl V2Call {
+    pub fn text(&self) -> Text {
+        let (Self::Change(Request { path, .. })
+        | Self::Get { path, .. }
+        | Self::Wait { point: WatchPoint { path, .. }, .. }) = self;
+        Text::from(self.to_string()).because_of([path.clone()])
+    }
 }
 
 impl Display for V2Call {

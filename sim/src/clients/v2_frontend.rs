@@ -18,7 +18,7 @@ use std::sync::Arc;
 impl Frontend<'_> {
     pub fn invoke_v2(&mut self, client: usize, member: usize, op: OpId, call: V2Call) {
         let world = &mut *self.world;
-        world.trace.record(|recording| recording.add_any_call(member, op, call.to_string().into()));
+        world.trace.record(|recording| recording.add_any_call(member, op, call.text()));
         let leaves =
             matches!(call, V2Call::Wait { .. }) || world.rng.permille(world.parameters.cancel_permille);
         let max_wait =

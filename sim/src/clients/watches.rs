@@ -26,7 +26,7 @@ const NO_WATCH: i64 = -1;
 
 impl Frontend<'_> {
     pub fn open_watch(&mut self, client: usize, member: usize, op: OpId, request: Watch) {
-        self.world.trace.record(|recording| recording.add_any_call(member, op, request.to_string().into()));
+        self.world.trace.record(|recording| recording.add_call(member, op, &Request::Watch(request.clone())));
         self.sessions.record_call(self.world, client as u32, member, op, Request::Watch(request.clone()));
         let (incarnation, rng) = (self.world.members[member].incarnation, &mut self.world.rng);
         let drain_delay =
@@ -58,6 +58,7 @@ impl Frontend<'_> {
         let other = open.keys().nth(self.world.rng.below(open.len() as u64) as usize).copied();
         let other = other.filter(|_| self.world.rng.permille(SHARED_PERMILLE));
         self.sessions.watch(other.unwrap_or(op)).watches.push(op);
+        self.world.trace.record(|recording| recording.add_to_stream(member, op, other.unwrap_or(op)));
         let watch = self.sessions.watch(op);
         (watch.first, watch.id) = other.map_or((op, 0), |first| (first, op.cast_signed()));
         let create = pb::WatchCreateRequest {

@@ -37,6 +37,10 @@ impl Text {
         self
     }
 
+    pub fn is_about(&self, subject: &Subject) -> bool {
+        self.subjects.iter().any(|of| of.overlaps(subject))
+    }
+
     pub fn after(mut self, prefix: &str) -> Self {
         self.words.insert_str(0, prefix);
         self

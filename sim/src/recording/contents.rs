@@ -62,8 +62,10 @@ fn add_v2_nodes(listing: &Listing, items: &mut Contents) {
     let node = &listing.node;
     let expiry = node.expires.map_or_else(|| "no expiry".into(), |at| format!("expires at {} ms", at.0));
     let text = format!("created {}, modified {}, {expiry}", node.created, node.modified);
-    let path = node.path.or_slash();
-    items.insert(Text::from(format!("v2 node {}", words::quoted(path))).with(path.as_bytes().to_vec()), text);
+    items.insert(
+        Text::from(format!("v2 node {}", words::quoted(node.path.or_slash()))).with(node.path.clone()),
+        text,
+    );
     listing.children.iter().flatten().for_each(|child| add_v2_nodes(child, items));
 }
 

@@ -5,6 +5,7 @@ use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::subject::Subject;
 use crate::engine::text::{Text, about};
 use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
+use quorate_core::kv::lease::LeaseCall;
 use quorate_core::member::LogInput;
 
 /// The arrival of a message gets a note of its own after this delay.
@@ -57,6 +58,12 @@ impl Recording {
             }
             Message::Forward(ForwardMessage::Rejected { requests, .. }) => {
                 notation.with_all(requests.clone())
+            }
+            Message::Lease(LeaseMessage::Request(calls)) => {
+                notation.with_all(calls.iter().filter_map(|(_, call)| match *call {
+                    LeaseCall::KeepAlive(lease) => Some(Subject::Renewal(lease)),
+                    LeaseCall::TimeToLive(_) => None,
+                }))
             }
             Message::Lease(LeaseMessage::Reply(_)) => notation.with(envelope.to),
             _ => notation,

@@ -1,23 +1,26 @@
-//! Operations of clients and commands in the log, with their subjects.
+//! Operations of clients, with their subjects.
 
-use super::{Kind, Lane, Recording, words};
+use super::{Kind, Lane, Recording, subjects, words};
 use crate::engine::subject::Subject;
 use crate::engine::text::Text;
 use quorate_checker::history::{Delivery, OpId, Outcome, Request};
-use quorate_core::command::{Command, Op, Txn};
-use quorate_core::kv::auth::{AuthChange, Caller};
+use quorate_core::kv::auth::Caller;
 use quorate_core::types::{LeaseId, Revision};
 
 impl Recording {
     pub fn add_call(&mut self, member: usize, op: OpId, request: &Request) {
-        let text = Text::from(request.to_string());
-        let text = match request {
-            Request::Range(range) => text.because_of([range.keys.key.clone()]),
-            Request::Put(put) => text.because_of([put.key.clone()]),
+        let text = Text::from(request.to_string()).because_of(subjects::named_by(request));
+        let text = match *request {
+            Request::LeaseKeepAlive { lease } => {
+                text.with(LeaseId(lease)).with(Subject::Renewal(LeaseId(lease)))
+            }
             Request::LeaseGrant { lease, .. }
             | Request::LeaseRevoke { lease }
-            | Request::LeaseKeepAlive { lease }
-            | Request::LeaseTimeToLive { lease } => text.with(LeaseId(*lease)).because_of([LeaseId(*lease)]),
+            | Request::LeaseTimeToLive { lease } => text.with(LeaseId(lease)),
+            Request::Txn(_) | Request::DeleteRange(_) => {
+                self.conditional.insert(op, request.clone());
+                text
+            }
             _ => text,
         };
         self.add_any_call(member, op, text);
@@ -43,12 +46,27 @@ impl Recording {
     }
 
     pub fn add_return(&mut self, op: OpId, outcome: &Outcome) {
+        let written = match (self.conditional.remove(&op), outcome) {
+            (_, Outcome::Refused(_)) => Some(Vec::new()),
+            (Some(request), Outcome::Ok { response }) => Some(subjects::written_by(&request, response)),
+            _ => None,
+        };
+        self.written.extend(written.map(|written| (op, written)));
         self.add_any_return(op, matches!(outcome, Outcome::Ok { .. }), &outcome.to_string());
     }
 
     pub fn add_any_return(&mut self, op: OpId, is_ok: bool, outcome: &str) {
         let text = self.step_of(op, format!("operation {op} returns: {outcome}"));
         self.add(self.now, Lane::of(op), Kind::Return { op, is_ok }, text);
+    }
+
+    /// A watch is created on the stream that the watch `first` has opened.
+    pub fn add_to_stream(&mut self, member: usize, op: OpId, first: OpId) {
+        self.calls.entry(op).or_default().subjects.push(Subject::Stream(first));
+        if op != first {
+            let text = self.step_of(op, format!("watch {op} joins the stream of watch {first}"));
+            self.add(self.now, Lane::Member(member), Kind::Service, text);
+        }
     }
 
     pub fn add_delivery(&mut self, op: OpId, delivery: &Delivery) {
@@ -58,6 +76,9 @@ impl Recording {
             Delivery::Closed => 0,
         });
         let text = self.step_of(op, format!("watch {op} delivers {delivery}")).because_of([through]);
+        let count = self.deliveries.entry(op).or_default();
+        let text = text.with(Subject::Delivery(op, *count));
+        *count += 1;
         self.add(self.now, Lane::of(op), Kind::Delivery { op, through }, text);
     }
 
@@ -65,40 +86,4 @@ impl Recording {
     pub fn step_of(&self, op: OpId, words: String) -> Text {
         Text { words, ..self.calls.get(&op).cloned().unwrap_or_default() }.with(op).because_of([op])
     }
-}
-
-/// The things that a command may change.
-pub fn changed_by(command: &Command) -> Vec<Subject> {
-    match command {
-        Command::Put(put) => vec![put.key.to_vec().into()],
-        Command::DeleteRange(delete) => vec![delete.range.key.to_vec().into()],
-        Command::Txn(txn) => changed_by_txn(txn),
-        Command::Compact(compact) => vec![compact.revision.into()],
-        Command::V2(request) => vec![Subject::Key(request.path.or_slash().into())],
-        Command::LeaseGrant(grant) => vec![grant.lease.into()],
-        Command::LeaseRevoke(revoke) => vec![revoke.lease.into()],
-        Command::LeaseExpire(expire) => vec![expire.lease.into()],
-        Command::LeaseCheckpoint(all) => all.leases.iter().map(|of| Subject::Lease(of.lease)).collect(),
-        Command::Auth(
-            AuthChange::AddUser { name, .. }
-            | AuthChange::DeleteUser { name }
-            | AuthChange::ChangePassword { name, .. }
-            | AuthChange::GrantRole { user: name, .. }
-            | AuthChange::RevokeRole { user: name, .. }
-            | AuthChange::DeleteRole { name }
-            | AuthChange::GrantPermission { role: name, .. }
-            | AuthChange::RevokePermission { role: name, .. },
-        ) => vec![Subject::Account(name.clone())],
-        _ => Vec::new(),
-    }
-}
-
-fn changed_by_txn(txn: &Txn) -> Vec<Subject> {
-    let changed = |op: &Op| match op {
-        Op::Put(put) => vec![Subject::Key(put.key.to_vec())],
-        Op::DeleteRange(delete) => vec![Subject::Key(delete.range.key.to_vec())],
-        Op::Txn(nested) => changed_by_txn(nested),
-        Op::Range(_) => Vec::new(),
-    };
-    txn.success.iter().chain(&txn.failure).flat_map(changed).collect()
 }

@@ -73,8 +73,7 @@ fn is_about(note: &Note, subject: &Subject) -> bool {
         note.kind,
         Anomaly | Fault { .. } | LateMessage(_) | Leadership | Milestone | Restart | Store
     );
-    (is_rare && subject.member().is_some_and(|member| concerns(note, member)))
-        || note.text.subjects.iter().any(|of| of.overlaps(subject))
+    (is_rare && subject.member().is_some_and(|member| concerns(note, member))) || note.text.is_about(subject)
 }
 
 /// An event of the cluster concerns the members that it names, or else all members.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 /// A sentence with more members lists a configuration, and does not accuse them.
 const MEMBERS_MAX: usize = 2;
 
-/// The members, entries, terms, revisions and leases in the first line.
+/// The members, entries, terms, revisions, leases and keys in the first line.
 pub(super) fn of(text: &str) -> BTreeSet<Subject> {
     let line = text.lines().next().unwrap_or_default();
     let words: Vec<&str> =
@@ -18,7 +18,26 @@ pub(super) fn of(text: &str) -> BTreeSet<Subject> {
         subjects.clear();
     }
     subjects.extend(words.windows(2).filter_map(|pair| numbered(pair[0], pair[1])));
+    subjects.extend(line.split("key \"").skip(1).filter_map(unquoted).map(Subject::from));
     subjects
+}
+
+/// The bytes before the closing quotation mark, without the escapes of [`crate::recording::words::quoted`].
+fn unquoted(text: &str) -> Option<Vec<u8>> {
+    let (mut bytes, mut key) = (text.bytes(), Vec::new());
+    loop {
+        key.push(match bytes.next()? {
+            b'"' => return Some(key),
+            b'\\' => match bytes.next()? {
+                b'n' => b'\n',
+                b'r' => b'\r',
+                b't' => b'\t',
+                b'x' => u8::from_str_radix(str::from_utf8(&[bytes.next()?, bytes.next()?]).ok()?, 16).ok()?,
+                other => other,
+            },
+            other => other,
+        });
+    }
 }
 
 fn numbered(noun: &str, number: &str) -> Option<Subject> {

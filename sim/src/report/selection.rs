@@ -2,6 +2,7 @@
 
 use super::causes::{self, Cause};
 use super::mentions;
+use super::trail::{self, Trail};
 use crate::engine::checker::Checker;
 use crate::engine::clock::Nanos;
 use crate::engine::subject::Subject;
@@ -12,6 +13,8 @@ use std::collections::{BTreeSet, HashMap};
 /// The facts are the nearest direct causes. Each accused member may add one.
 const FACTS_MAX: usize = 7;
 const FACT_DISTANCE_MAX: u64 = 3;
+/// The walk visits the causes of the trail after the nearest causes of the violation itself.
+const TRAIL_DISTANCE: u64 = 2;
 /// If more members are accused, the violation is that of the whole cluster.
 const EVIDENCE_MEMBERS_MAX: usize = 2;
 /// The number of faults that are listed although they are not active: of the cluster, and of the accused members.
@@ -41,26 +44,47 @@ impl Selection {
         let notes = &recording.notes[..response.map_or(recording.notes.len(), |place| place + 1)];
         let moment = response.map_or(recording.now, |place| notes[place].at);
         let named = named(violation);
+        let trail = Trail::of(recording, notes, violation, &named);
         let subjects = subjects(recording, &named);
         let accused: BTreeSet<Lane> = subjects.iter().filter_map(Subject::member).map(Lane::Member).collect();
-        let direct: BTreeSet<Cause> =
-            subjects.iter().flat_map(|subject| causes::direct(notes, subject, &accused)).collect();
+        // The trail has chosen among the many notes about the keys and leases that it follows.
+        let is_open = |subject: &&Subject| !(trail::is_followed(subject) && named.contains(subject));
+        let direct: BTreeSet<Cause> = subjects
+            .iter()
+            .filter(is_open)
+            .flat_map(|subject| causes::direct(notes, subject, &accused))
+            .collect();
 
+        // If a check blames only a key or a lease, the members are a guess, and their routine is no fact.
+        let is_guess = !trail.facts.is_empty() && named.iter().all(trail::is_followed);
+        let is_telling = |(_, place): &&Cause| !is_guess || notes[*place].kind == Kind::Anomaly;
+        let telling: Vec<Cause> = direct.iter().filter(is_telling).copied().collect();
         // A slow network delays many messages, but only one of them for each member is a fact.
         let mut has_late = BTreeSet::new();
         let is_new = |(_, place): &&Cause| {
             !matches!(notes[*place].kind, Kind::LateMessage(_)) || has_late.insert(notes[*place].lane)
         };
-        let near = direct
+        let near = telling
             .iter()
             .filter(|(distance, _)| *distance <= FACT_DISTANCE_MAX)
             .filter(is_new)
             .take(FACTS_MAX);
         let own =
-            accused.iter().filter_map(|lane| direct.iter().find(|(_, place)| notes[*place].lane == *lane));
-        let evidence = named.iter().flat_map(|subject| evidence(notes, subject, &accused)).chain(response);
-        let facts: BTreeSet<usize> = near.chain(own).map(|(_, place)| *place).chain(evidence).collect();
-        let events = &causes::walk(notes, direct, &accused) | &facts;
+            accused.iter().filter_map(|lane| telling.iter().find(|(_, place)| notes[*place].lane == *lane));
+        let evidence = named
+            .iter()
+            .filter(is_open)
+            .flat_map(|subject| evidence(notes, subject, &accused))
+            .chain(response);
+        let facts: BTreeSet<usize> = near
+            .chain(own)
+            .map(|(_, place)| *place)
+            .chain(evidence)
+            .chain(trail.facts.iter().copied())
+            .collect();
+        let starts = direct.into_iter().chain(trail.facts.iter().map(|place| (TRAIL_DISTANCE, *place)));
+        let mut events = causes::walk(notes, starts.collect(), &accused);
+        events.extend(facts.iter().chain(&trail.events));
         let (faults, last) = (faults(notes, moment, &accused), last_steps(notes, &accused));
         Self { moment, facts, accused, faults, events, last }
     }
@@ -92,7 +116,7 @@ fn evidence(notes: &[Note], subject: &Subject, accused: &BTreeSet<Lane>) -> Vec<
         let is_deed = |note: &Note| {
             note.lane == *lane
                 && !matches!(note.kind, Kind::LateMessage(_) | Kind::Role)
-                && note.text.subjects.iter().any(|of| of.overlaps(subject))
+                && note.text.is_about(subject)
         };
         [notes.iter().position(is_deed), notes.iter().rposition(is_deed)]
     };
@@ -159,11 +183,10 @@ fn wrong_response(notes: &[Note], violation: &Violation) -> Option<usize> {
             matches!(note.kind, Kind::Return { .. } | Kind::Proposal)
                 && note.text.subjects.contains(&Subject::Operation(wrong))
         }),
-        Checker::Watch => notes.iter().position(|note| {
-            let Kind::Delivery { op, through } = note.kind else { return false };
-            op == wrong
-                && subjects.iter().any(|of| matches!(of, Subject::Revisions(first, _) if *first <= through))
-        }),
+        Checker::Watch => {
+            let delivery = subjects.iter().find(|of| matches!(of, Subject::Delivery(..)))?;
+            notes.iter().rposition(|note| note.text.is_about(delivery))
+        }
         _ => None,
     }
 }

@@ -10,7 +10,7 @@ use crate::member::host::{Half, Process};
 use crate::member::timer::{HostTimer, Job};
 use crate::member::world::World;
 use crate::recording::members::{Sample, Tracker, about_entries};
-use crate::recording::operations::changed_by;
+use crate::recording::subjects::changed_by;
 use crate::recording::{Kind, Lane, Recording, contents, words};
 use quorate_checker::history::OpId;
 use quorate_core::command::decode_with_header;
@@ -236,7 +236,9 @@ impl Observer<'_> {
             text.words += &format!(", as {}", self.recording.caller(header.caller));
         }
         text.words.extend(header.time.map(|time| format!(", at cluster time {} ms", time.0)));
-        text.with_all(changed_by(&command)).with(*request).because_of([*request])
+        let attached =
+            |lease| self.process.view.lease_keys(lease).map(|key| Subject::from(key.to_vec())).collect();
+        text.with_all(changed_by(&command, attached)).with(*request).because_of([*request])
     }
 
     fn follow_commit(&mut self, old: &Sample, new: &Sample) {
