@@ -54,6 +54,7 @@ impl<'a> Trail<'a> {
                 trail.follow_lease(*lease);
             }
         }
+        named.iter().filter(|of| is_followed(of)).for_each(|subject| trail.follow_calls(subject));
         if let Some(op) = op {
             trail.follow_operation(op, &subjects);
         }
@@ -90,6 +91,17 @@ impl<'a> Trail<'a> {
         // A keepalive may renew the lease although its client has no response.
         self.add_last(since..end, 1, |note| matches!(note.kind, Kind::Call { .. }) && renews(note));
         self.add_last(since..end, 1, |note| matches!(note.kind, Kind::Message { .. }) && renews(note));
+    }
+
+    /// The last call about a lease or the key of a lock, and the last response. An open call has none yet.
+    fn follow_calls(&mut self, subject: &Subject) {
+        let end = self.notes.len();
+        self.add_last(0..end, 1, |note| {
+            matches!(note.kind, Kind::Call { .. }) && note.text.is_about(subject)
+        });
+        self.add_last(0..end, 1, |note| {
+            matches!(note.kind, Kind::Service | Kind::Return { .. }) && note.text.is_about(subject)
+        });
     }
 
     /// The call and the response. For a watch, also its deliveries and the other watches of its stream.

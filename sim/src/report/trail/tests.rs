@@ -242,6 +242,16 @@ fn a_lease_lacks_the_keepalives_from_before_its_grant() {
 }
 
 #[test]
+fn a_wrong_time_to_live_shows_its_call_and_its_response() {
+    let mut run = Run::default();
+    run.grant(7);
+    run.call(&Request::LeaseTimeToLive { lease: 7 });
+    run.end(Outcome::Ok { response: Response::LeaseTime { seconds: Some((5, 9)) } });
+    let report = run.report_of(Checker::Leases, Text::from("too long").with(LeaseId(7)));
+    assert_facts(&report, &[("entry 1: grant", 1), ("get the time to live", 1), ("9 of 5 s are left", 1)]);
+}
+
+#[test]
 fn a_repeated_event_shows_both_deliveries() {
     let mut run = Run::default();
     let watch = run.watch(None);
@@ -284,63 +294,4 @@ fn a_v2_node_overlaps_its_directory_and_no_v3_key() {
     let node = |path| Subject::Node(NodePath::parse(path).expect("a valid path"));
     assert!(node("/a").overlaps(&node("/a/b")) && node("/a/b").overlaps(&node("/a")));
     assert!(!node("/a").overlaps(&node("/ab")) && !node("/a").overlaps(&Keys::default().into()));
-}
-
-#[test]
-fn example() {
-    use crate::faults::nemesis;
-    let Ok(seed) = std::env::var("EXAMPLE") else { return };
-    let schedule = nemesis::schedule(seed.parse().unwrap());
-    for mode in [1, 3] {
-        let (outcomes, mut recording) = crate::report::record(&schedule, None);
-        println!("HASH {:?} {:x?}", outcomes.hash, outcomes.hash);
-        let mut recorded = outcomes.recorded;
-        let h = &mut recorded.history;
-        let mut given = None;
-        if mode == 0 {
-            for r in h.iter_mut().skip(300) {
-                if let Record::Return {
-                    outcome: Outcome::Ok { response: Response::Range { kvs, .. } }, ..
-                } = r
-                    && kvs.len() > 1
-                {
-                    kvs[1].version += 1;
-                    break;
-                }
-            }
-        } else if mode < 3 {
-            for r in h.iter_mut().skip(300) {
-                if let Record::Delivered { delivery: Delivery::Events { events, .. }, .. } = r
-                    && events.len() > 1
-                {
-                    if mode == 1 {
-                        events.remove(0);
-                    } else {
-                        events[0].kv.version += 1;
-                        events[0].deleted = false;
-                    }
-                    break;
-                }
-            }
-        } else {
-            let renewed = |l: &Subject, at: usize| matches!(l, Subject::Lease(l) if recording.notes[..at].iter().any(|n| n.text.is_about(&Subject::Renewal(*l))));
-            let Some(at) = (0..recording.notes.len()).find(|at| {
-                let n = &recording.notes[*at];
-                n.kind == Kind::Proposal
-                    && n.text.words.contains("expires, decided")
-                    && renewed(&n.text.subjects[0], *at)
-            }) else {
-                continue;
-            };
-            given = Some((
-                Checker::Leases,
-                Text::from("early").with(recording.notes[at].text.subjects[0].clone()),
-            ));
-            recording.now = recording.notes[at].at;
-            recording.notes.truncate(at + 1);
-        }
-        let Some((checker, text)) = given.or_else(|| check_history(&recorded, None)) else { continue };
-        let report = Run { recording, ..Run::default() }.report_of(checker, text);
-        println!("{}\n{} events", report.summary(), report.selection.events.len());
-    }
 }
