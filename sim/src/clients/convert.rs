@@ -1,14 +1,15 @@
 //! Converts the writes of locks and elections into requests of the checker.
 
+use crate::recording::subjects::checker_keys;
+use crate::recording::words;
 use quorate_checker::history::{self, Order, Relation, Request, Target};
 use quorate_core::command::{Command, Compare, CompareResult, CompareTarget, Op, SortOrder, SortTarget, Txn};
-use quorate_core::types::KeyRange;
 
 pub fn lock_write(command: &Command) -> Request {
     match command {
         Command::Txn(txn) => Request::Txn(checker_txn(txn)),
         Command::DeleteRange(delete) => checker_op(&Op::DeleteRange(delete.clone())),
-        other => unreachable!("a lock call with a lease proposes {other:?}"),
+        other => unreachable!("a lock call with a lease proposes {}", words::variant(other)),
     }
 }
 
@@ -21,18 +22,13 @@ fn checker_txn(txn: &Txn) -> history::Txn {
     }
 }
 
-fn checker_keys(range: &KeyRange) -> history::Keys {
-    let end = match &range.end[..] {
-        b"" => None,
-        b"\0" => Some(Vec::new()),
-        end => Some(end.to_vec()),
-    };
-    history::Keys { key: range.key.to_vec(), end }
-}
-
 fn checker_compare(compare: &Compare) -> history::Compare {
     let (CompareResult::Equal, CompareTarget::Create(created)) = (compare.result, &compare.target) else {
-        unreachable!("no client compares {compare:?}")
+        unreachable!(
+            "no client compares {} with {}",
+            words::variant(&compare.target),
+            words::variant(compare.result)
+        )
     };
     history::Compare {
         keys: checker_keys(&compare.range),

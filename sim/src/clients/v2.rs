@@ -5,7 +5,8 @@
 use crate::clients::workload::{Action, ActionResult, Port};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Rng;
-use crate::recording::v2_words;
+use crate::engine::text::Text;
+use crate::recording::{v2_words, words};
 use crate::setting::mix::Mix;
 use bytes::Bytes;
 use quorate_checker::history::OpId;
@@ -40,6 +41,15 @@ pub enum Outcome {
     Unknown,
 }
 
+impl V2Call {
+    pub fn text(&self) -> Text {
+        let (Self::Change(Request { path, .. })
+        | Self::Get { path, .. }
+        | Self::Wait { point: WatchPoint { path, .. }, .. }) = self;
+        Text::from(self.to_string()).because_of([path.clone()])
+    }
+}
+
 impl Display for V2Call {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let below = |recursive: bool| if recursive { " recursively" } else { "" };
@@ -47,13 +57,13 @@ impl Display for V2Call {
             Self::Change(request) => f.write_str(&v2_words::request(request)),
             Self::Get { path, recursive, quorum } => {
                 let quorum = if *quorum { " with a quorum" } else { "" };
-                write!(f, "v2 get \"{}\"{}{quorum}", path.or_slash(), below(*recursive))
+                write!(f, "v2 get {}{}{quorum}", words::quoted(path.or_slash()), below(*recursive))
             }
             Self::Wait { point, from } => {
                 write!(
                     f,
-                    "v2 wait for \"{}\"{} from index {from}",
-                    point.path.or_slash(),
+                    "v2 wait for {}{} from index {from}",
+                    words::quoted(point.path.or_slash()),
                     below(point.recursive)
                 )
             }
