@@ -238,13 +238,11 @@ fn warn_of_ignored_flags(config: &Config, flags: &Flags<'_>, recovered: &Recover
         tracing::info!(target: "quorate", "ignoring the flags for discovery: this member has data");
         return;
     }
+    let may_be_restored =
+        config.backup.restore_from.is_some() || recovered.machine.view().lineage().restore().is_some();
     let described = match &flags.founding {
         // A restore gives the cluster another id.
-        Ok(founding)
-            if config.backup.restore_from.is_some() && founding.member == recovered.identity.member =>
-        {
-            return;
-        }
+        Ok(founding) if may_be_restored && founding.member == recovered.identity.member => return,
         Ok(founding) if founding.identity() == recovered.identity => return,
         Ok(founding) => {
             format!("the flags describe member {} of cluster {}", founding.member, founding.cluster)

@@ -43,6 +43,7 @@ async fn a_snapshot_saved_under_load_restores_a_cluster_of_three() -> Result<()>
             "{revision} is not the time of the save"
         );
         assert_eq!(found, content::read_until(&root, revision).await?);
+        assert!(!member.log_text()?.contains("check --data-dir"), "the flags are those of the restore");
     }
     eventually("a restored user writes with the old password", async || {
         Ok(Some(restored.login("someone", PASSWORD).await?.set("t4", "4").await?))
