@@ -1,5 +1,8 @@
 //! Explores every state of three production consensus actors within a small scope.
 //! `docs/testing/exploration.md` says which behaviours a scope includes, and which it does not.
+//!
+//! Two members count as equal if a 128-bit fingerprint of their disks and fields is. Any message may be lost, so the
+//! search skips a state that it has seen with more messages. A test checks that its shortcuts miss no state.
 
 mod host;
 mod mutants;

@@ -1,4 +1,8 @@
 //! The report of a run: the broken property, the facts that contradict it, and the events that led there.
+//!
+//! A check names its subjects with `about!`, which works like `format!`. Its text states what broke, and the earlier
+//! fact that this contradicts, without `Debug` output: `recording::words` puts values into words, and keys into quoted
+//! text with escapes. The report follows a key that the first line mentions with `words::key`.
 
 mod causes;
 mod mentions;

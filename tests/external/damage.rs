@@ -1,6 +1,12 @@
 //! Damages one stored file on each member of a minority, forces these members to lead, and checks the history
 //! of the clients, also with `sim/verify.py`. Each case has a cluster of its own.
-//! `docs/testing/real-members.md` describes the steps, and the variables that select cases.
+//! `docs/testing/real-members.md` describes the variables that select cases.
+//!
+//! 1. Other members are killed, so that the next writes reach only the victims and one *holder*.
+//! 2. The files are damaged, while the victims run or are stopped.
+//! 3. The holder is killed, and the other members restart. So a victim must lead, serve all keys, and send its log.
+//! 4. The holder returns. A victim that cannot serve, or that fails `quorate check`, is replaced.
+//! 5. The history must be linearizable, and all members must have all keys and pass `quorate check`.
 
 mod ballast;
 mod class;

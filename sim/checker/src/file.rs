@@ -1,4 +1,19 @@
 //! Histories in a file, with one JSON object on each line. `docs/reference/histories.md` describes the format.
+//!
+//! | request | its fields | fields of the response |
+//! |---|---|---|
+//! | `Range` | `keys`, `revision`, `limit`, `serializable`, `keys_only`, `count_only`, `sort` and filters | `revision`, `kvs`, `more`, `count` |
+//! | `Put` | `key`, `value`, `lease`, `prev_kv`, `ignore_value`, `ignore_lease` | `revision`, `prev_kv` |
+//! | `DeleteRange` | `keys`, `prev_kv` | `revision`, `deleted`, `prev_kvs` |
+//! | `Txn` | `compare`, `success`, `failure` | `revision`, `succeeded`, `responses` |
+//! | `Watch` | `keys`, `start_revision`, `prev_kv`, `no_put`, `no_delete` | `revision` |
+//! | `Compact` | `revision` | `revision` |
+//! | `LeaseGrant`, `LeaseRevoke` | `lease`; `ttl_s` for a grant | `revision`; `ttl_s` for a grant |
+//! | `LeaseKeepAlive`, `LeaseTimeToLive` | `lease` | `LeaseTime` with `seconds`: `[GRANTED, LEFT]` or `null` |
+//! | `Lock` | `name`, `lease` | `revision` |
+//! | `Register` | `name`, `access`: `Read`, `Write` or `Swap` | `Read` with the value, or `Written` with `true` or `false` |
+//!
+//! The first five requests may omit fields.
 
 use crate::history::{Record, Store};
 use crate::operation::History;

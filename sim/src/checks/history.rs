@@ -1,4 +1,7 @@
 //! Checks the history of a run against the order of the committed log.
+//!
+//! The log is replayed through a sequential model, and each operation gets the earliest place that its response
+//! allows. If this contradicts real time, every other placement does, too, so no search is needed.
 
 use crate::checks::alarms::Alarms;
 use crate::checks::invariants::Invariants;

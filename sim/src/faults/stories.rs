@@ -2,7 +2,17 @@
 //! volumes, old disks, restores, and machines that fill up.
 //!
 //! The checks of the first world of a run assume one log for all members. So the stories of a run get a world of their
-//! own, with the same hosts, disks and network, and with checks that follow only the keys of clients.
+//! own, with the same hosts, disks and network, and with checks that follow only the keys of clients. Its
+//! clients send puts directly to the log half.
+//!
+//! | check | fails if |
+//! |---|---|
+//! | `Lineage` | a member has a key that a client of another cluster has written |
+//! | `LastCopy` | a join, a repair, a restore or the pruning of a backup gives up a key that the continuing cluster lacks |
+//! | `WentBack` | a cluster accepts writes ten election timeouts after another cluster could prove newer data, or at all if its backup can |
+//!
+//! Some guards of the start hold only while a peer answers. So a story decides when other faults strike: the power
+//! fails while it starts members, and a process, a disk or a link fails before it waits for service.
 
 mod accidents;
 mod first_steps;

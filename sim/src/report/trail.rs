@@ -2,6 +2,15 @@
 //!
 //! The walk of [`super::causes`] prefers rare events of members, so it would drop the routine write or
 //! keepalive that a response contradicts. The trail has a fixed share for each sort of these events.
+//!
+//! | subject | facts |
+//! |---|---|
+//! | key or v2 node | the last entries that wrote it, before the violation and before the wrong revision. Deletes of ranges and the end of its lease count |
+//! | lease | its grant, its last keepalives and calls, its last checkpoints, revocation or expiry, and the last change of the leader |
+//! | watch | its creation, its last responses, the first response that reached the wrong revision, and the last event of another watch on its stream |
+//!
+//! Of a range, the report follows the keys that differ from the model, or else the whole range. A write with an
+//! unknown outcome counts for every key that it names.
 
 use crate::engine::checker::Checker;
 use crate::engine::subject::Subject;

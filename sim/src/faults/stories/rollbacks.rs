@@ -2,6 +2,9 @@
 //!
 //! A loss is excused only where no design can prevent it: a quorum in which nobody has heard of a write must continue
 //! without it, until it meets a witness. And nobody hears of a commit in less than a heartbeat interval.
+//!
+//! If the other members had three heartbeats to record a write, that write must survive, or the cluster must refuse to
+//! serve. With the newest disks, it must serve again.
 
 use super::accidents::{
     ALL, NOTICE_TICKS, check_writers, cut_off_buckets, have_or_refuse, keys_of, outgrow_log, wait_for_backup,
