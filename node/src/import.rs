@@ -191,7 +191,7 @@ struct Store {
 impl Store {
     fn write(&mut self, batch: WriteBatch) -> Result<(), String> {
         let bytes = batch.bytes as u64;
-        let stored = self.receiver.ingest(IMPORTED_STATE, batch);
+        let stored = self.receiver.store(IMPORTED_STATE, batch);
         let stored = stored.map_err(|error| StorageError::Rows(self.root.clone(), error));
         stored.map_err(|error| crate::full_text(self.error.insert(error)))?;
         self.written += bytes;

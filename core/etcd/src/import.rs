@@ -149,14 +149,6 @@ impl Importer {
         database.changes(&mut |key, value| self.take(key, value, &mut *write))
     }
 
-    /// Writes the rows that were taken so far.
-    ///
-    /// # Errors
-    /// `write` failed. The import cannot continue.
-    pub fn flush(&mut self, write: Write<'_>) -> Result<(), String> {
-        write(core::mem::take(&mut self.writer.batch))
-    }
-
     /// The leases that did not exist at the beginning and have current keys. If the state passed to
     /// [`Self::finish`] lacks such a lease, its keys are imported without a lease.
     #[must_use]
@@ -210,7 +202,11 @@ impl Importer {
     }
 
     fn write_if_full(&mut self, write: Write<'_>) -> Result<(), String> {
-        if self.writer.batch.bytes >= BATCH_BYTES { self.flush(write) } else { Ok(()) }
+        if self.writer.batch.bytes >= BATCH_BYTES {
+            write(core::mem::take(&mut self.writer.batch))
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -296,7 +296,6 @@ fn a_compaction_after_the_snapshot_takes_effect_at_the_end() {
     let to = destination();
     let mut importer = Importer::begin(&state, &to, Revision(i64::MAX));
     importer.take_all(&database, &mut write).expect("valid rows");
-    importer.flush(&mut write).expect("a store in memory");
     let first = (copied.0 + 1).to_be_bytes();
     for (key, value) in changes.iter().filter(|(key, _)| key[..8] >= first[..]) {
         importer.take(key, value, &mut write).expect("a valid row");

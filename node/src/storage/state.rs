@@ -11,6 +11,7 @@ mod creation;
 mod defragmentation;
 mod engine;
 mod filler;
+mod ingestion;
 mod journal;
 mod journal_end;
 mod mark;
@@ -65,7 +66,7 @@ use std::{
     cell::RefCell,
     fmt, fs, io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::AtomicU64},
 };
 use tables::Unchecked;
 
@@ -161,6 +162,8 @@ struct Keyspaces {
     parts: Keyspace,
     /// Encrypts values. Keys are not encrypted, because fjall sorts by them.
     data_key: FileKey,
+    /// Rises whenever a batch arrives, so that the cleaner notices writers. Their rows may be written much later.
+    arrivals: AtomicU64,
 }
 
 /// fjall numbers its keyspaces, and names their directories by these numbers. These hold the values.
@@ -207,8 +210,14 @@ impl Keyspaces {
             let (name, share, kind) = KEYSPACES[at];
             open_keyspace(database, name, memtable_bytes(memory, share), kind.options())
         };
-        let keyspaces =
-            Self { meta: open(0)?, index_log: open(1)?, revisions: open(2)?, parts: open(3)?, data_key };
+        let keyspaces = Self {
+            meta: open(0)?,
+            index_log: open(1)?,
+            revisions: open(2)?,
+            parts: open(3)?,
+            data_key,
+            arrivals: AtomicU64::new(0),
+        };
         if !is_complete {
             // fjall syncs the content of a keyspace's directory, but not its entry in the parent directory.
             sync_name(Inside(&keyspaces.parts).path())?;
@@ -435,6 +444,7 @@ impl StateStore {
             }
         };
         let keyspaces = Arc::new(Keyspaces::open(&database, memory, data_key)?);
+        ingestion::delete_unfinished(&keyspaces, &marks.mark())?;
         check_tables(&keyspaces, &marks.mark())?;
         let mut store = Self {
             database,

@@ -24,6 +24,7 @@ use std::{
     collections::BTreeSet,
     fs, io,
     path::{Path, PathBuf},
+    sync::atomic::Ordering::Relaxed,
     time::{Duration, Instant},
 };
 
@@ -40,12 +41,16 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Files of the index log that one step deletes.
 const INDEX_FILES_PER_STEP: usize = 4;
 
-/// Cleans once. The newest file stays, because from it fjall knows which batches of its journal are in files.
+/// Cleans `files` once. The newest stays, because from it fjall knows which batches of its journal are in files.
 ///
 /// # Errors
 /// Needed rows are damaged. Other failures are only logged, because the next compaction tries again.
-pub(super) fn clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(), StateError> {
-    let mut files = Files::list(keyspaces);
+pub(super) fn clean(
+    keyspaces: &Keyspaces,
+    mut files: Files,
+    cleaning: Cleaning,
+    stop: &Stop,
+) -> Result<(), StateError> {
     files.parts.pop();
     match clean_files(keyspaces, files, (cleaning, Urgency::Calm), stop) {
         Err(StateError::Failed(error)) => {
@@ -89,7 +94,7 @@ pub(super) fn clean_files(
     let folder = Inside(&keyspaces.parts).path();
     let free_bytes = || free_bytes(folder).map_err(failed("measure the free space of", folder));
     let stored_bytes = || keyspaces.revisions.disk_space() + keyspaces.parts.disk_space();
-    let last_write = || Inside(&keyspaces.revisions).written_seqno();
+    let last_write = || keyspaces.arrivals.load(Relaxed);
     let initial_bytes = stored_bytes();
     let mut freed_bytes = 0;
     for (number, rewrite) in (first_number..).zip(rewrites) {

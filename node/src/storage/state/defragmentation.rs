@@ -83,6 +83,7 @@ impl StateStore {
         if free_bytes(&self.path).map_err(failed("measure the free space of", &self.path))? < needed_bytes {
             return Ok(None);
         }
+        self.finish_batches()?;
         let files = self.files_to_clean(compacted)?;
         let mut before = BTreeSet::new();
         for keyspace in self.keyspaces.with_values() {

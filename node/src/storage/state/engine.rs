@@ -63,6 +63,11 @@ impl File {
         self.0.id()
     }
 
+    /// For a file that has bypassed the journal: a number between those of the batches before and after it.
+    pub fn ingested_seqno(&self) -> Option<SeqNo> {
+        Some(self.0.global_seqno()).filter(|seqno| *seqno > 0)
+    }
+
     pub fn first_and_last_key(&self) -> [&UserKey; 2] {
         [self.0.metadata.key_range.min(), self.0.metadata.key_range.max()]
     }
@@ -292,6 +297,30 @@ mod tests {
             ["b", "", "abc"]
         );
         assert_eq!(keys(file.range((Bound::Excluded("a".into()), Bound::Unbounded))), "bc");
+    }
+
+    #[test]
+    fn an_ingested_file_follows_the_memtable_and_has_a_number_between_the_batches() {
+        let open = appended();
+        open.keyspace.insert("a", "a").unwrap();
+        let before = open.inside().written_seqno();
+        let mut ingested = open.keyspace.start_ingestion().unwrap();
+        ingested.write("b", "b").and_then(|()| ingested.finish()).unwrap();
+        open.keyspace.insert("c", "c").unwrap();
+        let mut numbers = Vec::from_iter(open.inside().files().iter().map(File::ingested_seqno));
+        numbers.sort();
+        let [None, ingested] = numbers[..] else { panic!("the memtable has a file of its own: {numbers:?}") };
+        assert!(before < ingested && ingested < open.inside().written_seqno());
+        assert_eq!(open.inside().stored_seqno(), ingested);
+    }
+
+    #[test]
+    fn a_merge_keeps_the_number_of_the_newest_batch() {
+        let open = open(1, KeyspaceCreateOptions::default());
+        ["a", "a"].iter().for_each(|key| open.add_file(&[key]));
+        let newest = open.inside().stored_seqno();
+        open.inside().merge_files(1 << 20).unwrap();
+        assert!(newest > Some(0) && open.inside().stored_seqno() == newest);
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! The thread that writes to the state store.
 
 use super::{
-    DIVERGED, Defragmented, FjallReader, SUSPECT, StateError, StateStore, StoreMetrics, backlog::Backlog,
-    metrics::timed, no_thread, receiving::Receiver, unpersisted_bytes, writer::StateWriter,
+    DIVERGED, Defragmented, FjallReader, Keyspaces, SUSPECT, StateError, StateStore, StoreMetrics,
+    backlog::Backlog, ingestion::Values, metrics::timed, no_thread, receiving::Receiver, unpersisted_bytes,
+    writer::StateWriter,
 };
 use crate::storage::{data_dir::StateDirectories, durable::sync_name};
 use quorate_core::{
@@ -17,6 +18,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex, PoisonError,
+        atomic::Ordering::Relaxed,
         mpsc::{self, RecvTimeoutError},
     },
     thread,
@@ -185,17 +187,20 @@ fn run(
         let not_stored = |error| Done::StateFailed(writer.store.explain(&error));
         let stored = |reader| Done::StateStored { reader };
         let done = match job {
-            StoreWork::Persist { mut number, mut batch, .. } => timed(&metrics.write_seconds, || {
-                merge_next(queue, &mut waiting, MERGE_BYTES, (&mut number, &mut batch));
-                writer.wait_for_room(batch.bytes)?;
-                let waited_ms = std::mem::replace(&mut written_at, Instant::now()).elapsed().as_millis();
-                let bytes_max =
-                    (waited_ms * MERGE_BYTES_PER_MS as u128).min(merge_bytes_max as u128) as usize;
-                merge_next(queue, &mut waiting, bytes_max, (&mut number, &mut batch));
-                let bytes = batch.bytes;
-                writer.write(number, batch).inspect(|_| backlog.remove(bytes))
-            })
-            .map(|number| Done::Persisted { number, reader: writer.store.reader() }),
+            StoreWork::Persist { mut number, mut batch, .. } => {
+                gather(queue, &mut waiting, &writer.store.keyspaces, (&mut number, &mut batch));
+                timed(&metrics.write_seconds, || {
+                    merge_next(queue, &mut waiting, MERGE_BYTES, (&mut number, &mut batch));
+                    writer.wait_for_room(batch.bytes)?;
+                    let waited_ms = std::mem::replace(&mut written_at, Instant::now()).elapsed().as_millis();
+                    let bytes_max =
+                        (waited_ms * MERGE_BYTES_PER_MS as u128).min(merge_bytes_max as u128) as usize;
+                    merge_next(queue, &mut waiting, bytes_max, (&mut number, &mut batch));
+                    let bytes = batch.bytes;
+                    writer.write(number, batch).inspect(|_| backlog.remove(bytes))
+                })
+                .map(|number| Done::Persisted { number, reader: writer.store.reader() })
+            }
             StoreWork::Sync => timed(&metrics.sync_seconds, || writer.sync()).map(Done::Synced),
             StoreWork::Clean(cleaning) => {
                 writer.clean(cleaning);
@@ -245,14 +250,35 @@ fn merge_next(
         && waiting.back().is_none_or(|job| matches!(job, Job::Store(StoreWork::Sync | StoreWork::Clean(_))))
         && let Ok(job) = queue.try_recv()
     {
-        match job {
-            Job::Store(StoreWork::Persist { number: later, batch: next, .. }) => {
-                *number = later;
-                batch.absorb(next);
-            }
-            other => waiting.push_back(other),
-        }
+        waiting.extend(merge(job, number, batch));
     }
+}
+
+/// Waits for further batches while their values may fill a file, see [`super::ingestion`]. Any other job ends the wait.
+fn gather(
+    queue: &mpsc::Receiver<Job>,
+    waiting: &mut VecDeque<Job>,
+    keyspaces: &Keyspaces,
+    (number, batch): (&mut BatchNumber, &mut WriteBatch),
+) {
+    let begun = Instant::now();
+    let mut values = Values::of(batch, keyspaces);
+    while waiting.is_empty()
+        && let Some(patience) = values.patience(batch.bytes, begun.elapsed())
+        && let Ok(job) = queue.recv_timeout(patience)
+    {
+        keyspaces.arrivals.fetch_add(1, Relaxed);
+        waiting.extend(merge(job, number, batch));
+        values.follow(batch);
+    }
+}
+
+/// Returns the job unless it is a batch.
+fn merge(job: Job, number: &mut BatchNumber, batch: &mut WriteBatch) -> Option<Job> {
+    let Job::Store(StoreWork::Persist { number: later, batch: next, .. }) = job else { return Some(job) };
+    *number = later;
+    batch.absorb(next);
+    None
 }
 
 /// Waits for a job, but only briefly while there is space to free.

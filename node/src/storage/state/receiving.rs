@@ -80,14 +80,6 @@ impl Receiver {
         Ok(writer.store.reader())
     }
 
-    /// As [`Self::store`], for an import: see [`StateWriter::ingest`].
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub fn ingest(&mut self, state: StateNumber, batch: WriteBatch) -> Result<(), StateError> {
-        self.writer(state)?.ingest(batch)
-    }
-
     /// Syncs the rows and the directory entries.
     ///
     /// # Errors

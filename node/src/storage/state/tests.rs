@@ -1,4 +1,5 @@
 mod cleaning;
+mod ingestion;
 
 use super::*;
 use crate::storage::{data_dir::StateDirectories, encryption::tests::data_key};
@@ -104,40 +105,6 @@ fn synced_rows_are_there_after_reopening() {
     assert_eq!(reader.get(Table::Revisions, &revision_key(id(2))).unwrap().unwrap(), "row");
     assert_eq!(reader.get(Table::Meta, b"k").unwrap().unwrap(), "v");
     assert_eq!(reader.get(Table::Meta, b"x").unwrap(), None);
-}
-
-#[test]
-fn ingested_values_bypass_the_journal_and_precede_later_rows() {
-    let directory = tempfile::tempdir().unwrap();
-    let open = || StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
-    let batch = |revisions: std::ops::Range<i64>| {
-        let mut batch = WriteBatch::default();
-        for main in revisions {
-            batch.put(
-                Table::Revisions,
-                Bytes::copy_from_slice(&revision_key(id(main))),
-                vec![7; 10_000].into(),
-            );
-        }
-        batch.put(Table::Meta, "applied".into(), "1".into());
-        batch
-    };
-    let mut writer = writer::StateWriter::new(open()).unwrap();
-    writer.ingest(batch(2..50)).unwrap();
-    writer.ingest(batch(50..100)).unwrap();
-    assert!(writer.ingest(batch(99..101)).unwrap_err().to_string().contains("cannot be appended"));
-    writer.sync().unwrap();
-    assert!(writer.store.marks.mark().offset < 10_000, "the journal has a value");
-    drop(writer);
-    let mut host = Host::open(directory.path());
-    host.commit(&[(Table::Revisions, &revision_key(id(100)), Some(b"row"))]);
-    host.sync();
-    host.persister.close();
-    let reader = open().reader();
-    let expected: Vec<_> = (2..=100).map(|main| revision_key(id(main)).to_vec()).collect();
-    assert_eq!(keys(&reader, Table::Revisions, b"", b""), expected);
-    assert_eq!(reader.get(Table::Revisions, &revision_key(id(50))).unwrap().unwrap(), vec![7; 10_000]);
-    assert_eq!(reader.get(Table::Meta, b"applied").unwrap().unwrap(), "1");
 }
 
 #[test]
@@ -404,8 +371,10 @@ fn the_first_journal_is_deleted_once_it_is_full() {
     let has_next = || directory.path().join("1.jnl").exists();
     let mut revisions = 2..;
     while !has_next() {
-        let key = revision_key(id(revisions.next().unwrap()));
-        host.commit(&[(Table::Meta, b"applied", Some(b"1")), (Table::Revisions, &key, Some(&row))]);
+        // A batch that is just too small for a file of its own.
+        let keys = Vec::from_iter(revisions.by_ref().take(20).map(|main| revision_key(id(main))));
+        let values = keys.iter().map(|key| (Table::Revisions, &key[..], Some(&row[..])));
+        host.commit(&Vec::from_iter(values.chain([(Table::Meta, &b"applied"[..], Some(&b"1"[..]))])));
     }
     let begun = std::time::Instant::now();
     while directory.path().join("0.jnl").exists() {
@@ -530,22 +499,6 @@ fn a_memtable_that_is_full_after_a_restart_blocks_no_write() {
     drop(store);
     let reader = Host::open(directory.path()).commit(&[(Table::Meta, b"applied", Some(b"1"))]);
     assert!(reader.get(Table::Meta, b"applied").unwrap().is_some());
-}
-
-#[test]
-fn single_large_rows_become_a_file_before_the_memtable_is_full() {
-    // The first large row gets a filler.
-    for (rows, row_bytes, left) in [(3, 1_000_000, 0), (30, 100_000, 31)] {
-        let directory = tempfile::tempdir().unwrap();
-        let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
-        let mut writer = writer::StateWriter::new(store).unwrap();
-        for main in 2..rows + 2 {
-            let mut batch = WriteBatch::default();
-            batch.put(Table::Revisions, revision_key(id(main)).to_vec().into(), vec![7; row_bytes].into());
-            writer.write(BatchNumber(1), batch).unwrap();
-        }
-        assert_eq!(writer.store.keyspaces.revisions.tree.active_memtable().len(), left);
-    }
 }
 
 #[test]

@@ -4,7 +4,9 @@ use super::{
     Defragmented, StateError, StateStore, Unfinished, awaits_flush, cleaner, created_memtable_bytes,
     engine::{self, Inside},
     filler::Fillers,
-    parts, tables,
+    ingestion::Values,
+    parts::{self, Files},
+    tables,
     task::Task,
 };
 use bytes::Bytes;
@@ -13,12 +15,7 @@ use quorate_core::{
     storage::{RowOp, Table, WriteBatch},
     types::{BatchNumber, Revision},
 };
-use std::sync::Arc;
-
-/// While fjall is idle, a row of the second size turns a memtable of the first size into a file. Such rows
-/// fill a memtable several times a second, and the log waits for the disk during the sync of each file.
-const EARLY_FLUSH_BYTES: u64 = 2 << 20;
-const EARLY_FLUSH_ROW_BYTES: usize = 256 << 10;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 /// The fields are dropped in this order, so the tasks end before the store is closed.
 pub(super) struct StateWriter {
@@ -71,13 +68,15 @@ impl StateWriter {
         })?)
     }
 
-    /// Writes rows atomically, without a sync.
+    /// Writes rows atomically. They are durable only after a sync.
     pub fn write(&mut self, number: BatchNumber, rows: WriteBatch) -> Result<BatchNumber, StateError> {
         let keyspaces = &self.store.keyspaces;
+        keyspaces.arrivals.fetch_add(1, Relaxed);
+        let is_ingested = Values::of(&rows, keyspaces).are_worth_a_file();
         let mut batch = self.store.database.batch();
+        let mut values = Vec::new();
         let mut meta = Vec::new();
         let mut written = [None; 3];
-        let mut large_rows = 0;
         for row in rows.rows {
             let (RowOp::Put { table, .. } | RowOp::Delete { table, .. }) = row;
             written[table as usize] = Some(keyspaces.of(table));
@@ -85,16 +84,15 @@ impl StateWriter {
                 RowOp::Put { table: Table::Meta, key, value } => meta.push((key, Some(value))),
                 RowOp::Delete { table: Table::Meta, key } => meta.push((key, None)),
                 RowOp::Put { table, key, value } if follows(table, &self.last_keys[table as usize], &key) => {
-                    large_rows +=
-                        usize::from(table == Table::Revisions && value.len() > EARLY_FLUSH_ROW_BYTES);
                     // Unless the value is encrypted, this is the same allocation that readers have in memory.
                     let value = keyspaces.seal(table, &key, value);
-                    if table == Table::Revisions
-                        && let Some((key, filler)) = self.fillers.before(&key, value.len())
-                    {
-                        batch.insert(&keyspaces.revisions, key, filler);
+                    if table == Table::Revisions {
+                        let filler = self.fillers.before(&key, value.len());
+                        values.extend(filler.map(|(key, filler)| (key.into(), filler)));
+                        values.push((key.clone(), value));
+                    } else {
+                        batch.insert(keyspaces.of(table), key.clone(), value);
                     }
-                    batch.insert(keyspaces.of(table), key.clone(), value);
                     self.last_keys[table as usize] = key;
                 }
                 RowOp::Put { table, key, .. } | RowOp::Delete { table, key } => {
@@ -110,11 +108,15 @@ impl StateWriter {
                 None => batch.remove(&keyspaces.meta, key),
             }
         }
+        if is_ingested {
+            self.store.ingest(values)?;
+        } else {
+            values.into_iter().for_each(|(key, value)| batch.insert(&keyspaces.revisions, key, value));
+        }
         batch.commit()?;
         self.written = number;
         let database = &self.store.database;
-        let revisions = Inside(&keyspaces.revisions);
-        revisions.move_files_down()?;
+        Inside(&keyspaces.revisions).move_files_down()?;
         // fjall flushes a full memtable only after a write to it. After a restart, another one may be full.
         engine::wait_while(database, || written.into_iter().flatten().any(awaits_flush))?;
         let had_full_journal =
@@ -122,39 +124,7 @@ impl StateWriter {
         if self.has_full_journal && !had_full_journal {
             self.store.release_full_journal()?;
         }
-        // Several of them in one batch show that this thread is behind already.
-        if large_rows == 1
-            && revisions.full_memtables() == 0
-            && revisions.memtable_bytes() > EARLY_FLUSH_BYTES
-        {
-            revisions.begin_flush(database)?;
-        }
         Ok(number)
-    }
-
-    /// Writes the values of a batch into one new file, and then its other rows as usual. That spares the journal and
-    /// the memtable, but is not atomic. So it is only for a store that is deleted unless all writes succeed, and
-    /// that has got all its values in this way.
-    pub fn ingest(&mut self, mut batch: WriteBatch) -> Result<(), StateError> {
-        let is_value = |row: &mut RowOp| matches!(row, RowOp::Put { table: Table::Revisions, .. });
-        let values: Vec<RowOp> = batch.rows.extract_if(.., is_value).collect();
-        if !values.is_empty() {
-            let keyspaces = &self.store.keyspaces;
-            let number = self.store.files.get_mut().update(keyspaces).next_number();
-            let last = &mut self.last_keys[Table::Revisions as usize];
-            cleaner::write_part(keyspaces, number, |write| {
-                values.into_iter().try_for_each(|row| match row {
-                    RowOp::Put { table, key, value } if follows(table, last, &key) => {
-                        *last = key;
-                        write(last, keyspaces.seal(table, last, value))
-                    }
-                    RowOp::Put { table, key, .. } | RowOp::Delete { table, key } => {
-                        Err(misplaced(table, &key))
-                    }
-                })
-            })?;
-        }
-        self.write(self.written, batch).map(drop)
     }
 
     pub fn sync(&mut self) -> Result<BatchNumber, StateError> {
@@ -200,9 +170,11 @@ impl StateWriter {
             self.checker = Some(Task::start("table-checker", |stop| tables::check_later(unchecked, stop))?);
         }
         if let Some(cleaning) = self.cleaning.take_if(|_| self.cleaner.is_none()) {
+            self.store.finish_batches()?;
             let keyspaces = Arc::clone(&self.store.keyspaces);
+            let files = Files::list(&keyspaces);
             self.cleaner =
-                Some(Task::start("cleaner", move |stop| cleaner::clean(&keyspaces, cleaning, stop))?);
+                Some(Task::start("cleaner", move |stop| cleaner::clean(&keyspaces, files, cleaning, stop))?);
         }
         let files = self.store.files.get_mut();
         files.update(&self.store.keyspaces);
