@@ -1,5 +1,5 @@
 //! Tests the two halves of a member. The tour traces single requests through all actors of three members; the
-//! pages in docs/design quote each trace, and `design` checks that they are equal. `member`, `disk` and
+//! pages in docs/design may quote a trace, and `design` checks that they are equal. `member`, `disk` and
 //! `leases` test the log half, `state_half` and `installs` the state half.
 
 mod a_deposed_leader_repeats_its_write;

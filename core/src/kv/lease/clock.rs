@@ -355,12 +355,13 @@ impl Tenure {
 
     /// Sets the time of a lease without pending entries.
     fn resume(&mut self, id: LeaseId, timing: Timing) {
-        self.remove(id);
+        if let Some(before) = self.timings.insert(id, timing) {
+            self.unschedule(id, before);
+        }
         self.deadlines.insert((timing.deadline, id));
         if timing.checkpoint_at < Monotonic::NEVER {
             self.checkpoints.insert((timing.checkpoint_at, id));
         }
-        self.timings.insert(id, timing);
     }
 
     /// Schedules no expiry and no checkpoint for a lease until its pending entry is applied. Its deadline
@@ -377,6 +378,11 @@ impl Tenure {
 
     fn remove(&mut self, id: LeaseId) -> Option<Timing> {
         let timing = self.timings.remove(&id)?;
+        self.unschedule(id, timing);
+        Some(timing)
+    }
+
+    fn unschedule(&mut self, id: LeaseId, timing: Timing) {
         match timing.pending {
             Some(Pending::Expiry) => self.pending_expiries -= 1,
             Some(Pending::Checkpoint) => self.pending_checkpoints -= 1,
@@ -386,7 +392,6 @@ impl Tenure {
                 self.checkpoints.remove(&(timing.checkpoint_at, id));
             }
         }
-        Some(timing)
     }
 
     fn expire(

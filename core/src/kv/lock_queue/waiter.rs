@@ -3,9 +3,9 @@
 //!
 //! ```text
 //!   join ── first ───────────────────────────> done
-//!    └── wait ── query ── first ───────────────^
-//!          ^       └── watch own key and predecessor
-//!          └────────────────── one is deleted
+//!    └── watch own key and predecessor         │
+//!          ^      └── one is deleted: query ── first
+//!          └────────────────────────────┘
 //! ```
 
 use super::{QueuePosition, below, prefix, queue_key, queue_position};
@@ -160,11 +160,15 @@ impl Waiter {
         let prefix = prefix(&self.acquisition.name);
         let key = queue_key(&prefix, lease);
         let value = self.acquisition.value.clone().unwrap_or_default();
-        let first = || Op::Range(first(&prefix));
+        // A new key is the newest, so it needs no query for its predecessor.
+        let last_two = Range { limit: 2, sort_order: SortOrder::Descend, ..first(&prefix) };
         WaiterEffect::Txn(Txn {
             compare: vec![created_at(&key, Revision(0))],
-            success: vec![Op::Put(Put { key: key.clone(), value, lease, ..Put::default() }), first()],
-            failure: vec![Op::Range(one(&key)), first()],
+            success: vec![
+                Op::Put(Put { key: key.clone(), value, lease, ..Put::default() }),
+                Op::Range(last_two),
+            ],
+            failure: vec![Op::Range(one(&key)), Op::Range(first(&prefix))],
         })
     }
 
@@ -180,6 +184,10 @@ impl Waiter {
             queued_at: reply.revision,
             owned_at: reply.revision,
         });
+        if reply.succeeded {
+            self.stage = Stage::Waiting;
+            return self.on_queue(reply);
+        }
         let is_first = found(reply, 1).is_some_and(|first| first.key() == queue_key.key);
         match (existing, &self.acquisition.value) {
             (Some(existing), Some(value)) if existing.value() != *value => {
@@ -216,7 +224,7 @@ impl Waiter {
 
     fn on_queue(&mut self, reply: &TxnReply) -> WaiterEffect {
         let QueueKey { key, created } = self.queue_key();
-        let queue = (0..2).filter_map(|op| found(reply, op)).map(|kv| (kv.key(), kv.create_revision()));
+        let queue = (0..2).flat_map(|op| all_found(reply, op)).map(|kv| (kv.key(), kv.create_revision()));
         match queue_position(*created, queue) {
             QueuePosition::Gone => self.finish(None),
             QueuePosition::First => {
@@ -261,9 +269,13 @@ fn created_at(key: &Bytes, created: Revision) -> Compare {
 
 /// The first key-value in the range reply at position `op` of a txn.
 pub(super) fn found(reply: &TxnReply, op: usize) -> Option<&EncodedKeyValue> {
-    match reply.responses.get(op)? {
-        OpReply::Range(range) => range.kvs.first(),
-        _ => None,
+    all_found(reply, op).first()
+}
+
+fn all_found(reply: &TxnReply, op: usize) -> &[EncodedKeyValue] {
+    match reply.responses.get(op) {
+        Some(OpReply::Range(range)) => &range.kvs,
+        _ => &[],
     }
 }
 
@@ -297,9 +309,9 @@ mod tests {
     }
 
     /// A txn reply with one key-value for each range, as key, create revision and value. An empty key stands
-    /// for no key-value.
+    /// for no key-value. A txn that has succeeded has a put, and one range with all of them.
     fn txn_reply(revision: i64, succeeded: bool, found: &[(&'static str, i64, &'static str)]) -> WaiterInput {
-        let op = |(key, created, value): &(&'static str, i64, &'static str)| {
+        let range = |(key, created, value): &(&'static str, i64, &'static str)| {
             let kv = KeyValue {
                 key: (*key).into(),
                 create_revision: Revision(*created),
@@ -307,12 +319,18 @@ mod tests {
                 ..KeyValue::default()
             };
             let kvs = if key.is_empty() { vec![] } else { vec![kv.encode()] };
-            OpReply::Range(RangeReply { kvs, ..RangeReply::default() })
+            RangeReply { kvs, ..RangeReply::default() }
         };
-        let mut responses: alloc::vec::Vec<_> = found.iter().map(op).collect();
-        if succeeded {
-            responses.insert(0, OpReply::Put(PutReply::default()));
-        }
+        let ranges = found.iter().map(range);
+        let responses = if succeeded {
+            let kvs = ranges.flat_map(|range| range.kvs).collect();
+            vec![
+                OpReply::Put(PutReply::default()),
+                OpReply::Range(RangeReply { kvs, ..RangeReply::default() }),
+            ]
+        } else {
+            ranges.map(OpReply::Range).collect()
+        };
         WaiterInput::Txn(TxnReply { revision: Revision(revision), succeeded, responses })
     }
 
@@ -338,7 +356,9 @@ mod tests {
         let (mut waiter, _) = Waiter::new(acquisition(None));
         assert!(!waiter.is_waiting(), "the txn that joins must not be abandoned");
         assert_eq!(waiter.leave(), None);
-        let query = waiter.step(txn_reply(7, true, &[("l/1", 3, "")]));
+        let watch = waiter.step(txn_reply(7, true, &[("l/2", 7, ""), ("l/3", 5, "")]));
+        assert_eq!(watch, WaiterEffect::Watch { keys: ["l/3".into(), "l/2".into()], from: Revision(8) });
+        let query = waiter.step(WaiterInput::Changed);
         assert!(matches!(query, WaiterEffect::Txn(_)) && waiter.is_waiting());
         let watch = waiter.step(txn_reply(8, false, &[("l/2", 7, ""), ("l/1", 3, "")]));
         assert_eq!(watch, WaiterEffect::Watch { keys: ["l/1".into(), "l/2".into()], from: Revision(9) });
@@ -350,7 +370,7 @@ mod tests {
     #[test]
     fn a_waiter_that_loses_its_key_never_owns() {
         let (mut waiter, _) = Waiter::new(acquisition(None));
-        waiter.step(txn_reply(7, true, &[("l/1", 3, "")]));
+        waiter.step(txn_reply(7, true, &[("l/2", 7, ""), ("l/1", 3, "")]));
         assert_eq!(
             waiter.step(txn_reply(8, false, &[("", 0, ""), ("l/1", 3, "")])),
             WaiterEffect::Done(None)
