@@ -1,6 +1,7 @@
 //! The trait between the client API and a member. Real and simulated members implement it with [`requests`]. The
 //! tests implement it for a member without a disk.
 
+pub mod read_groups;
 pub mod requests;
 pub mod watch_stream;
 
@@ -13,7 +14,7 @@ use quorate_core::{
     },
     machine::View,
     storage::StateReader,
-    types::{ClusterId, MemberId, Revision, WallMs, entry::MembershipChange, timeline::Timeline},
+    types::{ClusterId, MemberId, Revision, Term, WallMs, entry::MembershipChange, timeline::Timeline},
 };
 use std::{
     collections::BTreeMap,
@@ -86,6 +87,30 @@ pub struct Status {
     pub db_bytes_in_use: i64,
     /// `--quota-backend-bytes`, or else the size that fits the disk.
     pub quota_bytes: i64,
+}
+
+/// The part of the [`Status`] that each request needs. It changes only with the leader or the members.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Standing {
+    /// As [`Status::cluster`].
+    pub cluster: ClusterId,
+    /// As [`RaftStatus::member`].
+    pub member: MemberId,
+    /// As [`RaftStatus::term`].
+    pub term: Term,
+    /// As [`RaftStatus::leader`].
+    pub leader: Option<MemberId>,
+    /// As [`RaftStatus::is_learner`].
+    pub is_learner: bool,
+}
+
+impl Standing {
+    /// `raft` is as in [`Status::raft`].
+    #[must_use]
+    pub const fn new(cluster: ClusterId, raft: &RaftStatus) -> Self {
+        let RaftStatus { member, term, leader, is_learner, .. } = *raft;
+        Self { cluster, member, term, leader, is_learner }
+    }
 }
 
 /// Round-trip times of pings to another member, in milliseconds.
@@ -174,8 +199,14 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Notifies of each change of the v2 tree with its index. [`Self::current`] contains the change by then.
     fn v2_changes(&self) -> watch::Receiver<u64>;
 
-    /// Never waits, and must be cheap: almost every request calls it.
+    /// Never waits.
     fn status(&self) -> Status;
+
+    /// Never waits, and must be cheap: almost every request calls it.
+    fn standing(&self) -> Standing {
+        let Status { cluster, raft, .. } = self.status();
+        Standing::new(cluster, &raft)
+    }
 
     /// Returns the numbers for `/v2/stats`.
     fn peers(&self) -> Peers;

@@ -167,6 +167,14 @@ pub(crate) fn sleep_until(deadline: Instant) -> Sleep {
     }
 }
 
+/// Never ends without a deadline.
+pub(crate) async fn until(deadline: Option<std::time::Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
 pub(crate) fn timeout<F: Future>(
     time: Duration,
     work: F,

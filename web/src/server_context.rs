@@ -23,6 +23,7 @@ use crate::{
     },
     options::Options,
 };
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use prometheus_client::registry::Registry;
 use quorate_core::types::entry::MembershipChange;
 use quorate_core::{
@@ -238,7 +239,9 @@ impl ServerContext {
     }
 
     pub(crate) fn stopping(&self) -> Stopping {
-        Stopping(self.0.stopping.subscribe())
+        let stopping = self.0.stopping.subscribe();
+        let had_begun = *stopping.borrow();
+        Stopping { stopping, had_begun, signal: None }
     }
 
     pub(crate) fn started(&self) -> SystemTime {
@@ -262,17 +265,30 @@ impl ServerContext {
 }
 
 /// Tells an endless stream that the process is stopping. Its owner must also hold the [`ServerContext`].
-pub(crate) struct Stopping(watch::Receiver<bool>);
+///
+/// A stream asks before each response, so only its first wait takes a lock that the workers share.
+pub(crate) struct Stopping {
+    /// Changes only to `true`.
+    stopping: watch::Receiver<bool>,
+    had_begun: bool,
+    /// This set polls its only future again only after a wake-up.
+    signal: Option<FuturesUnordered<BoxFuture<'static, ()>>>,
+}
 
 impl Stopping {
     pub fn has_begun(&self) -> bool {
-        *self.0.borrow()
+        self.had_begun || self.stopping.has_changed().unwrap_or(true)
     }
 
     /// Waits for [`ServerContext::stop`], and returns the error for the client.
     pub async fn wait(&mut self) -> ApiError {
-        // The sender lives as long as the server context.
-        let _ = self.0.wait_for(|stopping| *stopping).await;
+        let signal = || {
+            let mut stopping = self.stopping.clone();
+            // The sender lives as long as the server context.
+            let signal = async move { drop(stopping.wait_for(|stopping| *stopping).await) };
+            FuturesUnordered::from_iter([signal.boxed()])
+        };
+        self.signal.get_or_insert_with(signal).next().await;
         RequestError::Stopped.into()
     }
 }

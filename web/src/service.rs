@@ -6,7 +6,7 @@
 
 use crate::{
     api_error::ApiError,
-    backend::{Backend, Consistency, Context, Source, Status},
+    backend::{Backend, Consistency, Context, Source, Standing},
     limits::{
         UNCOUNTED_BYTES,
         connection::Connection,
@@ -282,15 +282,15 @@ impl<B: Backend> Service<B> {
 
     /// Rejects the request if this member is a learner that cannot serve it, or if the request requires a
     /// leader and there is none. etcd checks in this order.
-    pub(crate) fn admit(&self, call: &Call, learner_serves: bool) -> Result<Status, ApiError> {
-        let status = self.backend.status();
-        if status.raft.is_learner && !learner_serves {
+    pub(crate) fn admit(&self, call: &Call, learner_serves: bool) -> Result<(), ApiError> {
+        let standing = self.backend.standing();
+        if standing.is_learner && !learner_serves {
             return Err(ApiError::NotSupportedForLearner);
         }
-        if call.context.require_leader && status.raft.leader.is_none() {
+        if call.context.require_leader && standing.leader.is_none() {
             return Err(RequestError::NoLeader.into());
         }
-        Ok(status)
+        Ok(())
     }
 
     /// [`Self::admit`] for a request that only voters serve, and then [`Self::require_root`].
@@ -301,7 +301,7 @@ impl<B: Backend> Service<B> {
 
     #[expect(clippy::unnecessary_wraps, reason = "the field it goes into is optional on the wire")]
     pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
-        Some(header(&self.backend.status(), revision))
+        Some(header(self.backend.standing(), revision))
     }
 
     /// Reserves memory for the `fields` of a txn of `bytes`, and then decodes and serves it. Above [`INLINE_FIELDS`],
@@ -433,7 +433,7 @@ impl<B: Backend> Service<B> {
         loop {
             match call.unless_left(timeout_at(check_at.into(), &mut place)).await {
                 Ok(Ok(place)) => return Ok(place),
-                Ok(Err(_)) if self.backend.status().raft.leader.is_some() => check_at = now() + WRITE_TIME,
+                Ok(Err(_)) if self.backend.standing().leader.is_some() => check_at = now() + WRITE_TIME,
                 _ => return Err(RequestError::timed_out()),
             }
         }
@@ -472,13 +472,13 @@ impl<B: Backend> Service<B> {
             step.timeline = Some(timeline);
             let counters = &self.server.metrics().counters;
             match &view {
-                Ok(_) => {
-                    counters.reads_slow.inc_by((now().duration_since(step.begun) > SLOW_READ).into());
+                Ok(_) if now().duration_since(step.begun) > SLOW_READ => {
+                    counters.reads_slow.inc();
                 }
                 Err(RequestError::TimedOut { .. } | RequestError::NoLeader | RequestError::LeaderChanged) => {
                     counters.reads_failed.inc();
                 }
-                Err(_) => {}
+                _ => {}
             }
         }
         view.map_err(|error| match error {
@@ -536,12 +536,12 @@ pub(crate) fn token(credentials: &[u8]) -> Bytes {
 }
 
 /// The header of a response from this member (etcd API, `ResponseHeader`).
-pub(crate) fn header(status: &Status, revision: Revision) -> ResponseHeader {
+pub(crate) fn header(standing: Standing, revision: Revision) -> ResponseHeader {
     ResponseHeader {
-        cluster_id: status.cluster.0,
-        member_id: status.raft.member.0,
+        cluster_id: standing.cluster.0,
+        member_id: standing.member.0,
         revision: revision.0,
-        raft_term: status.raft.term.0,
+        raft_term: standing.term.0,
     }
 }
 

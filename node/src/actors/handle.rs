@@ -7,7 +7,9 @@
 #![expect(clippy::disallowed_types, reason = "passes the errors of the member on to the client APIs")]
 
 use super::{
+    own_view::OwnView,
     queues::{INBOX_INPUTS, Inbound},
+    replies::Waiting,
     shared::Shared,
     watch::HubHandle,
 };
@@ -22,16 +24,13 @@ use quorate_core::{
     types::{MemberId, Revision, StreamId, WallMs, entry::MembershipChange, timeline::Timeline},
 };
 use quorate_web::backend::{
-    Backend, Consistency, Context, Peers, Status,
+    Backend, Consistency, Context, Peers, Standing, Status,
+    read_groups::ReadGroups,
     requests::{self, Host, RequestSettings},
     watch_stream::{self, WatchReceiver, WatchSender},
 };
 use std::{
-    collections::HashMap,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::{Instant, SystemTime},
 };
 use tokio::{
@@ -45,37 +44,42 @@ use tokio::{
 const _: () =
     assert!(INPUTS_PER_FLUSH <= INBOX_INPUTS, "the inbox must have room for the inputs of one flush");
 
-/// Number of locks of [`PendingReplies`], so that threads seldom wait for each other.
-const SHARDS: usize = 16;
-
-/// The connection of one worker to the member.
+/// The connection of one worker to the member. A request takes no lock that another worker takes, too.
 #[derive(Clone, Debug)]
-pub struct MemberHandle {
+pub struct MemberHandle(Arc<Worker>);
+
+#[derive(Debug)]
+struct Worker {
     shared: Arc<Shared>,
     hub: HubHandle,
     requests: RequestQueue,
-    replies: ReplyQueue,
+    waiting: Arc<Waiting>,
+    read_groups: ReadGroups,
+    view: Arc<OwnView>,
+    /// With the last value that the receiver has seen.
+    standing: Mutex<(watch::Receiver<Standing>, Standing)>,
 }
 
 /// Inputs on the way to the log half, each with the time until which it may wait. There are at most as many
 /// as waiting callers.
 type RequestQueue = mpsc::UnboundedSender<(LogInput, Instant)>;
 
-/// Replies on the way to the tasks of one worker. There are at most as many as requests, because each gets
-/// one reply.
-type ReplyQueue = mpsc::UnboundedSender<(ReplySender, TimedReply)>;
-
-type ReplySender = oneshot::Sender<TimedReply>;
-
-/// A reply, and when the request passed each step.
-pub(super) type TimedReply = (Result<MemberReply, RequestError>, Timeline);
-
 impl MemberHandle {
     /// Runs the queues on the thread of the calling worker.
     #[must_use]
     pub fn start_here(shared: Arc<Shared>, hub: HubHandle, inbox: mpsc::Sender<Inbound>) -> Self {
-        let requests = start_requests(Arc::clone(&shared), inbox);
-        Self { shared, hub, requests, replies: start_replies() }
+        let waiting = Waiting::start_here(&shared.reply_queues);
+        let standings = shared.standing.subscribe();
+        let standing = *standings.borrow();
+        Self(Arc::new(Worker {
+            hub,
+            requests: start_requests(Arc::clone(&waiting), inbox),
+            waiting,
+            read_groups: ReadGroups::default(),
+            view: OwnView::start_here(shared.view.subscribe()),
+            standing: Mutex::new((standings, standing)),
+            shared,
+        }))
     }
 
     /// Sends a request and awaits the reply, which arrives at the deadline at the latest.
@@ -88,7 +92,8 @@ impl MemberHandle {
 
     fn purge_log(&self) -> Result<oneshot::Receiver<()>, RequestError> {
         let (done, purged) = oneshot::channel();
-        self.shared
+        self.0
+            .shared
             .purge
             .borrow()
             .as_ref()
@@ -100,23 +105,23 @@ impl MemberHandle {
 
 /// A request that waits for its reply. If the caller drops it, the request is cancelled in the member.
 struct PendingRequest<'a> {
-    handle: &'a MemberHandle,
+    worker: &'a Worker,
     local_id: LocalRequestId,
 }
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        let shared = &self.handle.shared;
-        if shared.pending_replies.remove(self.local_id) {
+        let Worker { shared, requests, waiting, .. } = self.worker;
+        if waiting.remove(self.local_id) {
             let until = Instant::now() + shared.member.request_timeout;
-            let _ = self.handle.requests.send((LogInput::Cancel(self.local_id), until));
+            let _ = requests.send((LogInput::Cancel(self.local_id), until));
         }
     }
 }
 
 impl Host for MemberHandle {
     fn settings(&self) -> RequestSettings {
-        let member = &self.shared.member;
+        let member = &self.0.shared.member;
         RequestSettings {
             member: member.member,
             max_request_bytes: member.max_request_bytes,
@@ -131,30 +136,34 @@ impl Host for MemberHandle {
         context: Context,
         timeline: &mut Timeline,
     ) -> Result<MemberReply, RequestError> {
-        let (local_id, reply) = self.shared.pending_replies.register(&self.replies);
-        let _pending = PendingRequest { handle: self, local_id };
+        let (local_id, reply) = self.0.waiting.register();
+        let _pending = PendingRequest { worker: &self.0, local_id };
         let now = Instant::now();
-        let own = now + self.shared.member.request_timeout;
+        let own = now + self.0.shared.member.request_timeout;
         let until = context.deadline.map_or(own, |theirs| theirs.min(own));
         // The same deadline on the clock of the member.
         let remaining = context.deadline.map(|theirs| theirs.saturating_duration_since(now));
         let deadline = remaining.map(|remaining| Clock.now().monotonic + remaining);
         let request = Request { local_id, deadline, require_leader: context.require_leader, body };
         // If the worker or the member has ended, the process is ending.
-        let _ = self.requests.send((LogInput::Client(request), until));
+        let _ = self.0.requests.send((LogInput::Client(request), until));
         #[expect(clippy::disallowed_methods, reason = "a reply is lost only when the process ends")]
         let (answer, passed) = reply.await.unwrap_or((Err(RequestError::outcome_unknown(false)), *timeline));
         *timeline = passed;
         answer
     }
 
+    fn read_groups(&self) -> &ReadGroups {
+        &self.0.read_groups
+    }
+
     fn held_write_bytes(&self, bytes: u64) -> Option<watch::Receiver<u64>> {
-        let held = &self.shared.held_write_bytes;
+        let held = &self.0.shared.held_write_bytes;
         (bytes >= HELD_WRITE_BYTES && bytes >= *held.borrow()).then(|| held.subscribe())
     }
 
     async fn compaction_finished(&self, revision: Revision) -> Result<(), RequestError> {
-        let mut finished = self.shared.compaction_finished.subscribe();
+        let mut finished = self.0.shared.compaction_finished.subscribe();
         finished.wait_for(|finished| *finished >= revision).await.map(drop).map_err(|_| RequestError::Stopped)
     }
 }
@@ -172,7 +181,7 @@ impl Backend for MemberHandle {
         drop(command);
         let answer = requests::propose(self, prepared, context, timeline).await;
         if answer.as_ref().is_err_and(is_failed_proposal) {
-            self.shared.proposals_failed.inc();
+            self.0.shared.proposals_failed.inc();
         }
         answer
     }
@@ -187,7 +196,7 @@ impl Backend for MemberHandle {
     }
 
     fn current(&self) -> Arc<View<FjallReader>> {
-        self.shared.view.borrow().clone()
+        self.0.view.get()
     }
 
     async fn lease(&self, call: LeaseCall, context: Context) -> Result<Option<LeaseTime>, RequestError> {
@@ -195,34 +204,42 @@ impl Backend for MemberHandle {
     }
 
     fn watch(&self, _context: Context) -> (WatchSender, WatchReceiver) {
-        let stream = StreamId(self.shared.streams.fetch_add(1, Ordering::Relaxed));
-        watch_stream::open(self.hub.0.clone(), stream, &self.shared.watches)
+        let stream = StreamId(self.0.shared.streams.fetch_add(1, Ordering::Relaxed));
+        watch_stream::open(self.0.hub.0.clone(), stream, &self.0.shared.watches)
     }
 
     fn v2_changes(&self) -> watch::Receiver<u64> {
-        self.shared.v2_index.subscribe()
+        self.0.shared.v2_index.subscribe()
     }
 
     fn status(&self) -> Status {
         let view = self.current();
         let bytes = view.size_bytes();
-        let fits_disk = || self.shared.disk.borrow().quota_bytes(view.state_size());
+        let fits_disk = || self.0.shared.disk.borrow().quota_bytes(view.state_size());
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         Status {
-            cluster: self.shared.member.cluster,
-            raft: self.shared.status().for_clients(),
+            cluster: self.0.shared.member.cluster,
+            raft: self.0.shared.status().for_clients(),
             db_bytes: signed(bytes),
             // A compaction frees space at once, so the size in use equals the total size.
             db_bytes_in_use: signed(bytes),
-            quota_bytes: signed(self.shared.member.quota_bytes.unwrap_or_else(fits_disk)),
+            quota_bytes: signed(self.0.shared.member.quota_bytes.unwrap_or_else(fits_disk)),
         }
     }
 
+    fn standing(&self) -> Standing {
+        let (standings, standing) = &mut *self.0.standing.lock().unwrap_or_else(PoisonError::into_inner);
+        if standings.has_changed().unwrap_or(false) {
+            *standing = *standings.borrow_and_update();
+        }
+        *standing
+    }
+
     fn peers(&self) -> Peers {
-        let traffic = &self.shared.traffic;
+        let traffic = &self.0.shared.traffic;
         let [appends_sent, appends_received] = traffic.appends();
         Peers {
-            leader_since: self.shared.leader_since(),
+            leader_since: self.0.shared.leader_since(),
             appends_sent,
             appends_received,
             round_trips: traffic.round_trips(),
@@ -230,7 +247,7 @@ impl Backend for MemberHandle {
     }
 
     fn time_of(&self, member: MemberId) -> WallMs {
-        self.shared.clocks.of(member)
+        self.0.shared.clocks.of(member)
     }
 
     async fn reconfigure(
@@ -257,12 +274,13 @@ impl Backend for MemberHandle {
     }
 
     async fn defragment(&self, context: Context) -> Result<(), RequestError> {
-        let _alone = self.shared.defragmenting.lock().await;
+        let _alone = self.0.shared.defragmenting.lock().await;
         self.compacted_physically(self.current().compact_revision(), context).await?;
         // The log is purged while the state store is cleaned, so that their syncs overlap.
         let purged = self.current().may_have_dropped_data().then(|| self.purge_log()).transpose()?;
         let (done, result) = oneshot::channel();
-        self.shared
+        self.0
+            .shared
             .defragment
             .borrow()
             .as_ref()
@@ -275,9 +293,9 @@ impl Backend for MemberHandle {
         })?;
         let Some(purged) = purged else { return Ok(()) };
         // An entry stays in the log until it is applied, and only a leader can decide that.
-        let mut leadership = self.shared.leadership.subscribe();
+        let mut leadership = self.0.shared.leadership.subscribe();
         let is_stuck = |leader: Option<MemberId>| {
-            let status = self.shared.status();
+            let status = self.0.shared.status();
             leader.is_none() && status.committed < status.durable
         };
         tokio::select! {
@@ -294,12 +312,12 @@ const fn is_failed_proposal(error: &RequestError) -> bool {
     matches!(error, NoLeader | LeaderChanged | TimedOut { .. } | OutcomeUnknown { .. } | Stopped)
 }
 
-fn start_requests(shared: Arc<Shared>, inbox: mpsc::Sender<Inbound>) -> RequestQueue {
+fn start_requests(waiting: Arc<Waiting>, inbox: mpsc::Sender<Inbound>) -> RequestQueue {
     let (sender, mut queue) = mpsc::unbounded_channel();
     actix_rt::spawn(async move {
         let mut queued = Vec::new();
         while queue.recv_many(&mut queued, INPUTS_PER_FLUSH).await > 0 {
-            forward(&shared, &inbox, &mut queued).await;
+            forward(&waiting, &inbox, &mut queued).await;
         }
     });
     sender
@@ -307,81 +325,34 @@ fn start_requests(shared: Arc<Shared>, inbox: mpsc::Sender<Inbound>) -> RequestQ
 
 /// Waits for space in the inbox of the log half, and rejects requests that have waited too long.
 #[expect(clippy::disallowed_methods, reason = "the member never receives a request that times out here")]
-async fn forward(shared: &Shared, inbox: &mpsc::Sender<Inbound>, queued: &mut Vec<(LogInput, Instant)>) {
+async fn forward(waiting: &Waiting, inbox: &mpsc::Sender<Inbound>, queued: &mut Vec<(LogInput, Instant)>) {
     while let Some(first) = queued.iter().map(|(_, until)| *until).min() {
         match timeout_at(first.into(), inbox.reserve_many(queued.len())).await {
             Ok(Ok(places)) => {
                 return places.zip(queued.drain(..)).for_each(|(place, (input, _))| place.send(input.into()));
             }
-            Ok(Err(SendError(()))) => reject(shared, queued.drain(..), RequestError::Stopped),
-            Err(_) => {
-                reject(shared, queued.extract_if(.., |(_, until)| *until <= first), RequestError::timed_out())
-            }
+            Ok(Err(SendError(()))) => reject(waiting, queued.drain(..), RequestError::Stopped),
+            Err(_) => reject(
+                waiting,
+                queued.extract_if(.., |(_, until)| *until <= first),
+                RequestError::timed_out(),
+            ),
         }
     }
 }
 
-fn reject(shared: &Shared, queued: impl Iterator<Item = (LogInput, Instant)>, error: RequestError) {
+fn reject(waiting: &Waiting, queued: impl Iterator<Item = (LogInput, Instant)>, error: RequestError) {
     for (input, _) in queued {
         if let LogInput::Client(Request { local_id, .. }) = input {
-            shared.pending_replies.reply(local_id, (Err(error.clone()), Timeline::default()));
+            waiting.answer([(local_id, (Err(error.clone()), Timeline::default()))]);
         }
-    }
-}
-
-fn start_replies() -> ReplyQueue {
-    let (sender, mut queue) = mpsc::unbounded_channel::<(ReplySender, _)>();
-    actix_rt::spawn(async move {
-        let mut replies = Vec::new();
-        while queue.recv_many(&mut replies, INPUTS_PER_FLUSH).await > 0 {
-            for (caller, reply) in replies.drain(..) {
-                // The caller may have gone.
-                let _ = caller.send(reply);
-            }
-        }
-    });
-    sender
-}
-
-/// The requests of all workers that wait for a reply. There are never more than callers, because a caller
-/// that leaves removes its request.
-#[derive(Debug, Default)]
-pub struct PendingReplies {
-    next: AtomicU64,
-    shards: [Mutex<HashMap<u64, (ReplySender, ReplyQueue)>>; SHARDS],
-}
-
-impl PendingReplies {
-    /// Registers a request. The reply arrives at the receiver, through the queue of the caller's worker.
-    fn register(&self, queue: &ReplyQueue) -> (LocalRequestId, oneshot::Receiver<TimedReply>) {
-        let local_id = LocalRequestId(self.next.fetch_add(1, Ordering::Relaxed));
-        let (caller, receiver) = oneshot::channel();
-        self.shard(local_id).insert(local_id.0, (caller, queue.clone()));
-        (local_id, receiver)
-    }
-
-    /// Sends a reply, unless the caller has gone.
-    pub(super) fn reply(&self, local_id: LocalRequestId, reply: TimedReply) {
-        let waiting = self.shard(local_id).remove(&local_id.0);
-        if let Some((caller, queue)) = waiting {
-            // If the worker has ended, so have its callers.
-            let _ = queue.send((caller, reply));
-        }
-    }
-
-    /// Removes a request. `false`: it already has a reply.
-    fn remove(&self, local_id: LocalRequestId) -> bool {
-        self.shard(local_id).remove(&local_id.0).is_some()
-    }
-
-    fn shard(&self, local_id: LocalRequestId) -> MutexGuard<'_, HashMap<u64, (ReplySender, ReplyQueue)>> {
-        self.shards[local_id.0 as usize % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::actors::replies::ReplyQueues;
     use std::time::Duration;
 
     const LONG: Duration = Duration::from_secs(3_600);
@@ -393,9 +364,8 @@ mod tests {
 
     #[actix_rt::test]
     async fn requests_arrive_together_and_in_order() {
-        let directory = tempfile::tempdir().unwrap();
         let (inbox, mut arrived) = mpsc::channel(INBOX_INPUTS);
-        let requests = start_requests(Shared::of_a_new_member(directory.path()), inbox);
+        let requests = start_requests(Waiting::start_here(&ReplyQueues::default()), inbox);
         (1..=3).for_each(|local_id| requests.send(read(LocalRequestId(local_id), LONG)).unwrap());
         let mut batch = Vec::new();
         arrived.recv_many(&mut batch, INPUTS_PER_FLUSH).await;
@@ -407,14 +377,12 @@ mod tests {
 
     #[actix_rt::test]
     async fn requests_time_out_in_a_full_queue() {
-        let directory = tempfile::tempdir().unwrap();
-        let shared = Shared::of_a_new_member(directory.path());
+        let waiting = Waiting::start_here(&ReplyQueues::default());
         let (inbox, mut arrived) = mpsc::channel(2);
         inbox.try_send(LogInput::Stop.into()).unwrap();
-        let requests = start_requests(Arc::clone(&shared), inbox);
-        let replies = start_replies();
-        let (hasty, rejected) = shared.pending_replies.register(&replies);
-        let (patient, _) = shared.pending_replies.register(&replies);
+        let requests = start_requests(Arc::clone(&waiting), inbox);
+        let (hasty, rejected) = waiting.register();
+        let (patient, _) = waiting.register();
         requests.send(read(hasty, Duration::from_millis(20))).unwrap();
         requests.send(read(patient, LONG)).unwrap();
         assert_eq!(rejected.await.map(|(reply, _)| reply), Ok(Err(RequestError::timed_out())));
@@ -424,25 +392,8 @@ mod tests {
             Some(Inbound { input: LogInput::Client(request), .. }) if request.local_id == patient
         ));
         drop(arrived);
-        let (late, rejected) = shared.pending_replies.register(&replies);
+        let (late, rejected) = waiting.register();
         requests.send(read(late, LONG)).unwrap();
         assert_eq!(rejected.await.map(|(reply, _)| reply), Ok(Err(RequestError::Stopped)));
-    }
-
-    #[actix_rt::test]
-    async fn a_request_is_answered_once_unless_it_is_cancelled() {
-        let pending = PendingReplies::default();
-        let queue = start_replies();
-        let (first, answered) = pending.register(&queue);
-        let (second, mut never) = pending.register(&queue);
-        assert_ne!(first, second);
-        assert!(pending.remove(second));
-        let timeline = Timeline::default();
-        pending.reply(second, (Ok(MemberReply::Ready), timeline));
-        assert!(never.try_recv().is_err());
-        pending.reply(first, (Err(RequestError::timed_out()), timeline));
-        pending.reply(first, (Ok(MemberReply::Ready), timeline));
-        assert_eq!(answered.await, Ok((Err(RequestError::timed_out()), timeline)));
-        assert!(!pending.remove(first));
     }
 }

@@ -4,6 +4,7 @@
 use super::{
     messages::{LogRead, Purge, Stop, Wake},
     queues::{Inbound, LogQueue, StateQueue},
+    replies::Replies,
     shared::{Leadership, Shared},
     timer::Timer,
 };
@@ -55,6 +56,7 @@ pub(crate) struct LogParts {
 pub(crate) struct LogActor {
     parts: LogParts,
     effects: Vec<LogEffect>,
+    replies: Replies,
     timer: Timer,
     invalid_messages: u64,
     fork_signs: u64,
@@ -76,6 +78,7 @@ impl LogActor {
             Self {
                 parts,
                 effects: Vec::new(),
+                replies: Replies::default(),
                 timer: Timer::default(),
                 invalid_messages: 0,
                 fork_signs: 0,
@@ -100,8 +103,13 @@ impl LogActor {
         self.parts.half.flush(Clock.now(), &mut self.effects);
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
+            // Replies keep their place among the other effects, which may block or end the process.
+            if !matches!(effect, LogEffect::Reply(..)) {
+                self.replies.send(&self.parts.shared.reply_queues);
+            }
             self.carry_out(effect, ctx);
         }
+        self.replies.send(&self.parts.shared.reply_queues);
         self.effects = effects;
         self.parts.shared.set_status(self.parts.half.status());
         self.timer.arm(ctx, self.parts.half.deadline());
@@ -120,9 +128,7 @@ impl LogActor {
             LogEffect::Send(envelope) => self.parts.transport.send(envelope),
             // If the state half has ended, it has logged the reason, and the process ends.
             LogEffect::State(order) => drop(self.parts.state_queue.send(StateInput::Log(order))),
-            LogEffect::Reply(local_id, answer, timeline) => {
-                self.parts.shared.pending_replies.reply(local_id, (answer, timeline))
-            }
+            LogEffect::Reply(local_id, answer, timeline) => self.replies.add(local_id, (answer, timeline)),
             LogEffect::Connect(configuration) => self.connect(&configuration),
             LogEffect::Event(event) => self.on_event(event),
             LogEffect::Fatal(reason) => fatal(&reason),

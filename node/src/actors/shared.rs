@@ -1,6 +1,6 @@
 //! Data that the two halves of the member publish for all other threads.
 
-use super::handle::PendingReplies;
+use super::replies::ReplyQueues;
 use crate::{
     clock::Clock,
     net::transport::{MemberClocks, Traffic},
@@ -13,7 +13,7 @@ use quorate_core::{
     member::DiskSpace,
     types::{ClusterId, Incarnation, MemberId, Revision, Term},
 };
-use quorate_web::backend::watch_stream::WatchMetrics;
+use quorate_web::backend::{Standing, watch_stream::WatchMetrics};
 use std::{
     fmt,
     sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
@@ -68,8 +68,9 @@ pub struct Shared {
     /// Held during a defragmentation, because the next one would stop it.
     pub(super) defragmenting: tokio::sync::Mutex<()>,
     pub streams: AtomicU64,
-    /// Requests without a reply.
-    pub pending_replies: PendingReplies,
+    pub(super) reply_queues: ReplyQueues,
+    /// Follows [`Self::status`].
+    pub(super) standing: watch::Sender<Standing>,
     /// Proposals that were not applied, or that have an unknown outcome.
     pub proposals_failed: Counter,
     pub traffic: Traffic,
@@ -102,7 +103,8 @@ impl Shared {
             purge: watch::Sender::new(None),
             defragmenting: tokio::sync::Mutex::default(),
             streams: AtomicU64::new(0),
-            pending_replies: PendingReplies::default(),
+            reply_queues: ReplyQueues::default(),
+            standing: watch::Sender::new(Standing::new(member.cluster, &status)),
             proposals_failed: Counter::default(),
             traffic: Traffic::default(),
             clocks: MemberClocks::new(member.member, Clock.now()),
@@ -132,6 +134,8 @@ impl Shared {
         if held.0.leader != status.leader {
             held.1 = SystemTime::now();
         }
+        let standing = Standing::new(self.member.cluster, &status.clone().for_clients());
+        self.standing.send_if_modified(|before| std::mem::replace(before, standing) != standing);
         held.0 = status;
     }
 }

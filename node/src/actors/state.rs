@@ -4,6 +4,7 @@ use super::{
     compactions::CompactionMetrics,
     messages::{Defragment, SnapshotRead, Wake},
     queues::{LogQueue, unbounded_batches},
+    replies::Replies,
     shared::Shared,
     snapshots::SnapshotMetrics,
     timer::Timer,
@@ -46,6 +47,7 @@ pub(crate) struct StateParts {
 pub(crate) struct StateActor {
     parts: StateParts,
     effects: Vec<StateEffect<FjallReader>>,
+    replies: Replies,
     timer: Timer,
 }
 
@@ -59,7 +61,7 @@ impl StateActor {
         Self::start_in_arbiter(&thread.handle(), |ctx| {
             ctx.add_stream(unbounded_batches(inputs));
             parts.shared.defragment.send_replace(Some(ctx.address().recipient()));
-            Self { parts, effects: Vec::new(), timer: Timer::default() }
+            Self { parts, effects: Vec::new(), replies: Replies::default(), timer: Timer::default() }
         });
     }
 
@@ -71,8 +73,13 @@ impl StateActor {
         self.parts.half.flush(Clock.now(), &mut self.effects);
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
+            // Replies keep their place among the other effects, which may block or end the process.
+            if !matches!(effect, StateEffect::Reply(..)) {
+                self.replies.send(&self.parts.shared.reply_queues);
+            }
             self.carry_out(effect, ctx);
         }
+        self.replies.send(&self.parts.shared.reply_queues);
         self.effects = effects;
         self.report_progress();
         self.timer.arm(ctx, self.parts.half.deadline());
@@ -108,9 +115,7 @@ impl StateActor {
                 drop(before);
                 self.parts.shared.publish(view);
             }
-            StateEffect::Reply(local_id, answer, timeline) => {
-                self.parts.shared.pending_replies.reply(local_id, (answer, timeline))
-            }
+            StateEffect::Reply(local_id, answer, timeline) => self.replies.add(local_id, (answer, timeline)),
             StateEffect::Store(work) => {
                 self.parts.persister.queue(work, WriteNumber(self.parts.durable.load(Ordering::Acquire)))
             }

@@ -1,7 +1,8 @@
 //! A simulated member as the backend of the handlers of `web`.
 
-use crate::clients::effect::{Effect, QueueEvent, emit, wait_for};
+use crate::clients::effect::{Effect, QueueEvent, emit, sleep, wait_for};
 use crate::clients::event::CallEvent;
+use crate::engine::clock::Nanos;
 use crate::member::members::{index_of, peer_urls};
 use quorate_core::command::{Command, Member, OpReply, Reply, RequestError, prepare};
 use quorate_core::consensus::RaftStatus;
@@ -13,6 +14,7 @@ use quorate_core::types::entry::MembershipChange;
 use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{ClusterId, MemberId, Revision, StreamId, WallMs};
 use quorate_testkit::MemoryStore;
+use quorate_web::backend::read_groups::ReadGroups;
 use quorate_web::backend::requests::{self, Host, RequestSettings};
 use quorate_web::backend::watch_stream::{self, WatchMetrics, WatchReceiver, WatchSender};
 use quorate_web::backend::{Backend, Consistency, Context, Peers, Status};
@@ -23,7 +25,10 @@ type Answer<T> = Result<T, RequestError>;
 type SharedView = Arc<View<MemoryStore>>;
 
 #[derive(Clone, Debug)]
-pub struct SimBackend(Arc<Mutex<Published>>);
+pub struct SimBackend {
+    published: Arc<Mutex<Published>>,
+    read_groups: Arc<ReadGroups>,
+}
 
 #[derive(Debug)]
 struct Published {
@@ -34,19 +39,29 @@ struct Published {
     streams: u64,
     /// The wall clock of each host.
     clocks: Vec<WallMs>,
+    /// How long a group of reads takes further ones, and the number of groups that do so now.
+    gather_time: Nanos,
+    gathering: usize,
 }
 
 impl SimBackend {
-    pub fn new(settings: RequestSettings, view: SharedView, raft: RaftStatus) -> Self {
+    pub fn new(settings: RequestSettings, view: SharedView, raft: RaftStatus, gather_time: Nanos) -> Self {
         let (v2_index, view) = (watch::Sender::new(view.v2_index()), watch::Sender::new(view));
-        Self(Arc::new(Mutex::new(Published {
+        let published = Published {
             settings,
             view,
             raft,
             v2_index,
             streams: 0,
             clocks: Vec::new(),
-        })))
+            gather_time,
+            gathering: 0,
+        };
+        Self { published: Arc::new(Mutex::new(published)), read_groups: Arc::default() }
+    }
+
+    pub fn gathers_reads(&self) -> bool {
+        self.published().gathering > 0
     }
 
     pub fn publish(&self, view: &SharedView, raft: RaftStatus) {
@@ -64,7 +79,7 @@ impl SimBackend {
     }
 
     fn published(&self) -> MutexGuard<'_, Published> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.published.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -82,6 +97,17 @@ impl Host for SimBackend {
         let (sender, reply) = oneshot::channel();
         emit(Effect::Request(body, context, sender));
         reply.await.expect("a task ends with its process").inspect_err(note)
+    }
+
+    fn read_groups(&self) -> &ReadGroups {
+        &self.read_groups
+    }
+
+    async fn gather_reads(&self) {
+        let time = self.published().gather_time;
+        self.published().gathering += 1;
+        sleep(time).await;
+        self.published().gathering -= 1;
     }
 
     /// Only the tables of fjall fall behind.
@@ -130,7 +156,10 @@ impl Backend for SimBackend {
         context: Context,
         timeline: &mut Timeline,
     ) -> Answer<SharedView> {
-        requests::view(self, consistency, context, timeline).await
+        let view = requests::view(self, consistency, context, timeline).await;
+        // Only the first read of a group has a note from `send`. The checks know themselves whether a state diverged.
+        view.as_ref().err().filter(|error| **error != RequestError::Diverged).into_iter().for_each(note);
+        view
     }
 
     fn current(&self) -> SharedView {

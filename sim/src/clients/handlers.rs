@@ -113,7 +113,8 @@ impl Frontend<'_> {
             self.run_handlers(member);
             let in_use = self.worker(member).in_use().join(", ");
             // An abandoned lock call must still remove its queue key.
-            if !in_use.is_empty() && self.worker(member).replies.is_empty() {
+            let worker = self.worker(member);
+            if !in_use.is_empty() && worker.replies.is_empty() && !worker.backend.gathers_reads() {
                 let text = about!([member], "all clients have left, but {member} still has: {in_use}");
                 self.world.verdict.report(Checker::Cleanup, text);
             }

@@ -8,7 +8,7 @@ use crate::clients::effect::{self, Hold, ReplySender};
 use crate::clients::logins::{BCRYPT_COST, Credentials, TokenSettings};
 use crate::clients::rpc::Channel;
 use crate::clients::workload::is_watch;
-use crate::engine::clock::Nanos;
+use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::member::world::World;
 use futures::channel::mpsc::UnboundedSender;
@@ -27,6 +27,9 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 use tokio::sync::watch;
+
+/// Tasks take no time here, so reads would seldom meet in a group. In some runs, a group waits this long for more.
+const GATHER_TIME: Nanos = 3 * MILLISECOND;
 
 /// An operation, and a number: 0 for the call itself, or that of a task that the call has started.
 type TaskId = (OpId, u64);
@@ -104,7 +107,8 @@ impl Worker {
             request_timeout: parameters.member.request_timeout,
             election_timeout: options.election_timeout,
         };
-        let backend = SimBackend::new(settings, Arc::clone(&process.view), process.log.status());
+        let gather_time = if seed % 5 == 4 { GATHER_TIME } else { 0 };
+        let backend = SimBackend::new(settings, Arc::clone(&process.view), process.log.status(), gather_time);
         let server = ServerContext::new(options, Default::default());
         tokens.configure(&server);
         Self {

@@ -119,7 +119,7 @@ async fn serve<B: Backend>(
 
 fn admit<B: Backend>(service: &Service<B>, call: &Call) -> Result<(), Error> {
     let failed = |error: ApiError| from_api_error(service.server.counted(error, call.connection.as_ref()));
-    service.admit(call, false).map(drop).map_err(failed)
+    service.admit(call, false).map_err(failed)
 }
 
 /// Returns the path of a node, and whether the URL ends with a slash. The prefix may be percent-encoded, too.

@@ -1,6 +1,9 @@
 //! The part of a [`Backend`] that real and simulated members share. Each function has the name of its method.
 
-use super::{Backend, Consistency, Context};
+use super::{
+    Backend, Consistency, Context,
+    read_groups::{self, ReadGroups},
+};
 use crate::runtime::{now, sleep, timeout, timeout_at};
 use quorate_core::{
     command::{Command, Member, Prepared, Proposable as _, Reply, RequestError},
@@ -43,6 +46,14 @@ pub trait Host: Backend {
         context: Context,
         timeline: &mut Timeline,
     ) -> impl Future<Output = Answer<MemberReply>> + Send;
+
+    /// Each worker has its own.
+    fn read_groups(&self) -> &ReadGroups;
+
+    /// A group of reads leaves after this. The simulator pauses here, as if other tasks of the worker ran first.
+    fn gather_reads(&self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
 
     /// If the state store is too far behind for a write of this size: the size from which writes must wait.
     fn held_write_bytes(&self, bytes: u64) -> Option<watch::Receiver<u64>>;
@@ -104,7 +115,9 @@ pub async fn view<H: Host>(
     timeline: &mut Timeline,
 ) -> Answer<Arc<View<H::Reader>>> {
     if consistency == Consistency::Linearizable {
-        host.send(Body::Read, context, timeline).await?;
+        let (confirmed, passed) = read_groups::confirm(host, context).await;
+        *timeline = passed;
+        confirmed?;
     }
     let view = host.current();
     view.check_not_diverged()?;

@@ -1,10 +1,10 @@
 //! Channels between a watch stream of the API and the hub that serves its watches.
 
-use crate::runtime::spawn;
-use prometheus_client::{
-    metrics::{counter::Counter, gauge::Gauge},
-    registry::Registry,
+use crate::{
+    observe::metrics::per_thread::{Counter, Gauge},
+    runtime::spawn,
 };
+use prometheus_client::registry::Registry;
 use quorate_core::knob;
 use quorate_core::{
     types::{StreamId, WatchId},
@@ -95,7 +95,7 @@ impl WatchMetrics {
     pub fn are_behind(&self, watches: usize, before: &mut usize) {
         let before = std::mem::replace(before, watches);
         if watches != before {
-            self.behind.inc_by(watches as i64 - before as i64);
+            self.behind.add(watches as i64 - before as i64);
         }
     }
 }
@@ -128,9 +128,9 @@ impl ResponseSender {
     /// Drops the response if the stream has closed.
     pub fn send(&self, response: WatchResponse) {
         let events = response.events.len() as i64;
-        self.metrics.pending.inc_by(events);
+        self.metrics.pending.add(events);
         if self.responses.send(response).is_err() {
-            self.metrics.pending.dec_by(events);
+            self.metrics.pending.add(-events);
         }
     }
 }
@@ -139,8 +139,8 @@ impl ResponseReceiver {
     /// Returns `None` if the hub has stopped.
     pub async fn recv(&mut self) -> Option<WatchResponse> {
         let response = self.responses.recv().await?;
-        self.metrics.pending.dec_by(response.events.len() as i64);
-        self.metrics.events.inc_by(response.events.len() as u64);
+        self.metrics.pending.add(-(response.events.len() as i64));
+        self.metrics.events.inc_by(response.events.len());
         Some(response)
     }
 }
@@ -149,7 +149,7 @@ impl Drop for ResponseReceiver {
     fn drop(&mut self) {
         self.responses.close();
         while let Ok(response) = self.responses.try_recv() {
-            self.metrics.pending.dec_by(response.events.len() as i64);
+            self.metrics.pending.add(-(response.events.len() as i64));
         }
     }
 }

@@ -95,8 +95,8 @@ impl Connection {
 
     /// For the host: counts bytes of a gRPC connection for `/metrics`.
     pub fn count_grpc(&self, received: usize, sent: usize) {
-        self.0.traffic.received_bytes.inc_by(received as u64);
-        self.0.traffic.sent_bytes.inc_by(sent as u64);
+        self.0.traffic.received_bytes.inc_by(received);
+        self.0.traffic.sent_bytes.inc_by(sent);
     }
 
     /// For the host: the client has closed its sending side and waits for no more responses. HTTP/2 reports

@@ -9,7 +9,10 @@ pub(crate) mod ranking;
 pub(crate) mod sketch;
 pub(crate) mod stored;
 
-use crate::{observe::observations::json::now_ms, runtime};
+use crate::{
+    observe::{metrics::per_thread::PerThread, observations::json::now_ms},
+    runtime,
+};
 use keys::{Keys, Outcome};
 use prefix::Prefix;
 use quorate_core::kv::auth::{Auth, Caller, UserId};
@@ -20,10 +23,7 @@ use std::{
     collections::HashMap,
     hash::{BuildHasher as _, Hash, RandomState},
     net::{IpAddr, SocketAddr},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -31,8 +31,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const PERIOD_S: u64 = 10;
 /// The newest period is incomplete, so the load is that of the last 30 to 40 s.
 const PERIODS: usize = 4;
-/// More threads share shards. An unused shard needs no memory.
-const SHARDS: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Load {
@@ -42,13 +40,8 @@ pub(crate) struct Load {
     phase: Duration,
     /// Random, so that a client cannot choose prefixes that displace a certain other one.
     seed: u64,
-    shards: Vec<Shard>,
+    shards: PerThread<Mutex<Box<Counted>>>,
 }
-
-/// Aligned, so that two threads share no cache line.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-struct Shard(Mutex<Option<Box<Counted>>>);
 
 #[derive(Debug, Default)]
 struct Counted {
@@ -83,7 +76,7 @@ pub(crate) struct Sender {
 
 impl Default for Load {
     fn default() -> Self {
-        let shards = (0..SHARDS).map(|_| Shard::default()).collect();
+        let shards = PerThread::default();
         let phase = Duration::from_millis(now_ms() % (PERIOD_S * 1_000));
         Self { started: runtime::now(), phase, seed: RandomState::new().hash_one(0_u8), shards }
     }
@@ -102,13 +95,9 @@ impl Load {
     /// Not inlined, so that a profile shows its cost.
     #[inline(never)]
     fn count(&self, now: Duration, sender: Sender, keys: &Keys, outcome: Outcome<'_>) {
-        static THREADS: AtomicUsize = AtomicUsize::new(0);
-        thread_local! {
-            static SHARD: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS;
-        }
-        let mut shard = self.shards[SHARD.with(|own| *own)].0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shard = self.shards.own().lock().unwrap_or_else(PoisonError::into_inner);
         let number = now.as_secs() / PERIOD_S;
-        let Counted { periods, writers } = &mut **shard.get_or_insert_default();
+        let Counted { periods, writers } = &mut **shard;
         let period = &mut periods[number as usize % PERIODS];
         if period.number < number {
             period.number = number;
@@ -137,9 +126,8 @@ impl Load {
     /// The pairs of a prefix and a client with the most written bytes.
     pub fn writers(&self, auth: &Auth) -> Vec<Writer> {
         let mut found = Vec::new();
-        for shard in &self.shards {
-            let counted = shard.0.lock().unwrap_or_else(PoisonError::into_inner);
-            found.extend(counted.iter().flat_map(|counted| counted.writers.entries()));
+        for shard in self.shards.all() {
+            found.extend(shard.lock().unwrap_or_else(PoisonError::into_inner).writers.entries());
         }
         found.sort_by_key(|(_, counts)| std::cmp::Reverse(counts.written_bytes));
         let writer = |((prefix, sender), counts): ((Prefix, Sender), Counts)| Writer {
@@ -180,17 +168,17 @@ impl Load {
     ) -> (Row, Vec<Row>) {
         let mut total = Counts::default();
         let mut sums = HashMap::<L, Counts>::new();
-        for shard in &self.shards {
+        for shard in self.shards.all() {
             // A worker may wait for this lock, so the entries are only copied under it.
             let mut entries = Vec::new();
-            let periods = shard.0.lock().unwrap_or_else(PoisonError::into_inner);
-            for period in periods.iter().flat_map(|counted| &counted.periods) {
+            let counted = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            for period in &counted.periods {
                 if period.number + PERIODS as u64 > now.as_secs() / PERIOD_S {
                     total += period.total;
                     entries.extend(sketch(period).entries());
                 }
             }
-            drop(periods);
+            drop(counted);
             for (label, counts) in entries {
                 *sums.entry(label).or_default() += counts;
             }

@@ -2,6 +2,7 @@
 
 pub(crate) mod counters;
 pub(crate) mod durations;
+pub(crate) mod per_thread;
 pub(crate) mod request_kind;
 pub(crate) mod rpcs;
 pub(crate) mod slow_request;

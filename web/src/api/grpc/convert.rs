@@ -2,7 +2,7 @@
 
 use crate::{
     api_error::{ApiError, ErrorReply},
-    backend::Status,
+    backend::Standing,
     proto::etcdserverpb::{
         self as pb, AlarmMember, AlarmType, compare::TargetUnion, range_request,
         request_op::Request as RequestKind, watch_create_request::FilterType,
@@ -197,7 +197,7 @@ pub(crate) fn watch_request(request: pb::WatchCreateRequest) -> WatchRequest {
 }
 
 /// Without the events.
-pub(crate) fn watch_head(status: &Status, response: &WatchResponse) -> pb::WatchResponse {
+pub(crate) fn watch_head(standing: Standing, response: &WatchResponse) -> pb::WatchResponse {
     let (compact_revision, reason) = match &response.canceled {
         None | Some(Canceled::Requested) => (0, String::new()),
         Some(Canceled::Compacted(floor)) => (floor.0, String::new()),
@@ -228,7 +228,7 @@ pub(crate) fn watch_head(status: &Status, response: &WatchResponse) -> pb::Watch
         _ => Revision(0),
     };
     pb::WatchResponse {
-        header: Some(header(status, revision)),
+        header: Some(header(standing, revision)),
         watch_id: response.watch.0,
         created: response.created,
         canceled: response.canceled.is_some(),

@@ -234,7 +234,7 @@ impl<B: Backend> Service<B> {
             if range.serializable { Consistency::Serializable } else { Consistency::Linearizable };
         let view = self.view_of_keys(consistency, step).await?;
         view.auth().check_read(step.call.context.caller, &range.range)?;
-        self.server.metrics().counters.ranges.inc();
+        self.server.metrics().counters.ranges.inc_by(1);
         Ok(view)
     }
 
@@ -248,7 +248,7 @@ impl<B: Backend> Service<B> {
         };
         let reply = reply.await;
         if let Ok(OpReply::Txn(reply)) = &reply {
-            self.server.metrics().counters.ranges.inc_by(reply.responses.len() as u64);
+            self.server.metrics().counters.ranges.inc_by(reply.responses.len());
         }
         step.end(reply, Outcome::of_op)
     }

@@ -21,6 +21,7 @@ use quorate_core::{
     machine::View,
     types::LeaseId,
 };
+use std::sync::Arc;
 use tonic::Status;
 
 /// Keepalives of a stream that are processed at once. At this number, no further requests are read.
@@ -72,31 +73,32 @@ impl<B: Backend> Service<B> {
         call: &Call,
     ) -> Result<KeepAliveResponses, ApiError> {
         self.admit(call, false)?;
-        let service = self.clone();
-        let call = call.clone();
-        let login = self.login(&call);
+        let login = self.login(call);
+        let of_stream = Arc::new((self.clone(), call.clone()));
         let responses = requests
             .map(move |request| {
-                let service = service.clone();
-                let call = call.clone();
-                async move {
+                let of_stream = Arc::clone(&of_stream);
+                // Without the box, the stream would move this large future several times.
+                Box::pin(async move {
+                    let (service, call) = &*of_stream;
                     let request = request?;
                     let record = call.record.of_request(&request).unwrap_or_default();
-                    let response = service.keep_alive(request, login, &call).await;
+                    let response = service.keep_alive(request, login, call).await;
                     record.finish(&response);
                     Ok(response?)
-                }
+                })
             })
             .buffered(knob!(KEEP_ALIVES_AHEAD, 2));
-        let state = (responses.boxed(), self.server.stopping());
-        let until_stop = stream::try_unfold(state, |(mut responses, mut stopping)| async move {
+        let state = Box::new((responses.boxed(), self.server.stopping()));
+        let until_stop = stream::try_unfold(state, |mut state| async move {
+            let (responses, stopping) = &mut *state;
             let is_stopping = stopping.has_begun();
             let response = tokio::select! {
                 biased;
                 response = responses.next(), if !is_stopping => response.transpose(),
                 error = stopping.wait() => Err(Status::from(error)),
             };
-            Ok(response?.map(|response| (response, (responses, stopping))))
+            Ok(response?.map(|response| (response, state)))
         });
         Ok(until_stop.boxed())
     }

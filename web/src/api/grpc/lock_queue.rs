@@ -7,7 +7,7 @@ use crate::{
         watch_stream::{WatchReceiver, WatchSender, WatchStreamRequest},
     },
     proto::etcdserverpb as pb,
-    runtime::{sleep_until, spawn},
+    runtime::{spawn, until},
     service::{Call, INLINE_BYTES, Service},
 };
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use quorate_core::{
     types::{KeyRange, LeaseId, Revision},
     watch::{Canceled, UnreadEvents, WatchEvent, WatchRequest},
 };
-use std::{collections::VecDeque, time::Instant};
+use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
 /// Attempts to remove a queue key. If all fail, the key is deleted when its lease ends.
@@ -132,13 +132,6 @@ impl<B: Backend> Service<B> {
 
     pub(super) async fn grant(&self, ttl_s: i64, call: &Call) -> Result<LeaseId, ApiError> {
         Ok(LeaseId(self.lease_grant(pb::LeaseGrantRequest { id: 0, ttl: ttl_s }, call).await?.id))
-    }
-}
-
-async fn until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => sleep_until(deadline.into()).await,
-        None => std::future::pending().await,
     }
 }
 

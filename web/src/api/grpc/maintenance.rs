@@ -7,7 +7,7 @@ mod upgrade;
 use crate::{
     api::grpc::convert,
     api_error::ApiError,
-    backend::{Backend, Consistency},
+    backend::{Backend, Consistency, Standing},
     observe::metrics::counters::GaugeShare,
     proto::etcdserverpb::{self as pb, alarm_request::AlarmAction, downgrade_request::DowngradeAction},
     service::{Call, SLICE_BYTES, Service, first_bulk_slice, header},
@@ -25,8 +25,9 @@ const EMPTY_STORE_BYTES: i64 = 20 << 10;
 impl<B: Backend> Service<B> {
     /// The status of this member alone. Learners serve it, too.
     pub(crate) async fn status(&self, call: &Call) -> Result<pb::StatusResponse, ApiError> {
-        let status = self.admit(call, true)?;
+        self.admit(call, true)?;
         self.require_user(call)?;
+        let status = self.backend.status();
         let view = self.backend.current();
         let no_leader = status
             .raft
@@ -39,7 +40,7 @@ impl<B: Backend> Service<B> {
         });
         let versions = &self.server.options().versions;
         Ok(pb::StatusResponse {
-            header: Some(header(&status, view.revision())),
+            header: Some(header(Standing::new(status.cluster, &status.raft), view.revision())),
             version: versions.server.clone(),
             db_size: status.db_bytes.max(EMPTY_STORE_BYTES),
             leader: status.raft.leader.map_or(0, |leader| leader.0),

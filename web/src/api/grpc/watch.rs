@@ -160,7 +160,6 @@ impl<B: Backend> WatchStream<B> {
             }
             let is_stopping = self.stopping.has_begun();
             tokio::select! {
-                // While responses wait, `stopping` is not polled, because that takes a lock.
                 biased;
                 failed = invalid_request(&mut self.invalid_request) => {
                     self.invalid_request = None;
@@ -183,7 +182,7 @@ impl<B: Backend> WatchStream<B> {
                         let client = self.connection.as_ref().map(Connection::client_id);
                         self.service.server.limits().rejections.add(limit.limit(), client);
                     }
-                    let head = convert::watch_head(&self.service.backend.status(), &response);
+                    let head = convert::watch_head(self.service.backend.standing(), &response);
                     if response.created && let Ok(record) = self.records.try_recv() {
                         record.set_revision(response.revision);
                         match &response.canceled {
@@ -241,7 +240,7 @@ impl<B: Backend> Leaderless<B> {
         while self.count < LEADERLESS_TIMEOUTS {
             tick.as_mut().await;
             tick.set(sleep(self.interval));
-            self.count = if self.backend.status().raft.leader.is_some() { 0 } else { self.count + 1 };
+            self.count = if self.backend.standing().leader.is_some() { 0 } else { self.count + 1 };
         }
         RequestError::NoLeader.into()
     }

@@ -1,5 +1,6 @@
 //! Counters of the client API, under etcd's names.
 
+use super::per_thread;
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
@@ -8,8 +9,8 @@ use prometheus_client::{
 /// Bytes of gRPC connections. Clones count together.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Traffic {
-    pub sent_bytes: Counter,
-    pub received_bytes: Counter,
+    pub sent_bytes: per_thread::Counter,
+    pub received_bytes: per_thread::Counter,
 }
 
 /// An amount that a gauge includes until this is dropped.
@@ -58,7 +59,7 @@ pub(crate) struct Counters {
     pub health_failure: Counter,
     pub traffic: Traffic,
     /// Ranges read from a view. The state machine counts the ranges of transactions that write.
-    pub ranges: Counter,
+    pub ranges: per_thread::Counter,
     /// Linearizable reads that failed because no quorum confirmed the leader.
     pub reads_failed: Counter,
     pub reads_slow: Counter,
@@ -134,15 +135,15 @@ impl Counters {
             "Linearizable reads that waited long for a quorum",
             &counters.reads_slow,
         );
-        add(
+        registry.register(
             "etcd_network_client_grpc_sent_bytes",
             "Bytes sent to gRPC clients",
-            &counters.traffic.sent_bytes,
+            counters.traffic.sent_bytes.clone(),
         );
-        add(
+        registry.register(
             "etcd_network_client_grpc_received_bytes",
             "Bytes received from gRPC clients",
-            &counters.traffic.received_bytes,
+            counters.traffic.received_bytes.clone(),
         );
         counters
     }

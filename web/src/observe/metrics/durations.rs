@@ -1,14 +1,10 @@
 //! Durations of requests, of applied commands and of reads, under etcd's names.
 
-use crate::observe::metrics::request_kind::RequestKind;
+use crate::observe::metrics::{per_thread::Histogram, request_kind::RequestKind};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},
-    metrics::{
-        MetricType,
-        counter::Counter,
-        histogram::{Histogram, exponential_buckets},
-    },
+    metrics::{MetricType, counter::Counter, histogram::exponential_buckets},
 };
 use quorate_core::{
     command::{ApplyError, Command},
@@ -83,7 +79,8 @@ impl Durations {
         for (kind, outcomes) in kinds.zip(&self.requests) {
             let total = &mut totals[usize::from(kind.is_read())];
             for (_, seconds) in outcomes.seen() {
-                *total = (total.0 + seconds.count(), total.1 + seconds.sum());
+                let (count, sum) = seconds.total();
+                *total = (total.0 + count, total.1 + sum);
             }
         }
         totals
@@ -91,7 +88,13 @@ impl Durations {
 
     pub fn observe_range(&self, has_succeeded: bool, took: Duration) {
         self.ranges.observe(has_succeeded, took, work_seconds);
-        self.slow.inc_by((took > self.slow_apply).into());
+        self.count_if_slow(took);
+    }
+
+    fn count_if_slow(&self, took: Duration) {
+        if took > self.slow_apply {
+            self.slow.inc();
+        }
     }
 
     pub fn observe_request(&self, kind: RequestKind, has_succeeded: bool, took: Duration) {
@@ -193,7 +196,7 @@ impl ApplyObserver for ApplyTimer {
         let has_succeeded = matches!(error, None | Some(ApplyError::Compacted));
         let durations = &self.durations;
         outcomes.observe(has_succeeded, took, work_seconds);
-        durations.slow.inc_by((took > durations.slow_apply).into());
+        durations.count_if_slow(took);
         if let (Command::LeaseGrant(grant), None) = (command, error) {
             durations.ttls.observe(grant.ttl_s as f64);
         }
