@@ -94,7 +94,11 @@ pub fn ids() -> impl Iterator<Item = &'static str> {
 fn selected(options: &Options) -> impl Iterator<Item = (&'static Case, usize)> {
     let cases = if options.only.is_empty() && !options.smoke { &CASES[..QUICK_CASES] } else { &CASES };
     let cases = cases.iter().filter(|(id, ..)| options.selects(Section::Kubernetes, id));
-    cases.flat_map(|case| options.members.as_deref().unwrap_or(&[1]).iter().map(move |size| (case, *size)))
+    cases.flat_map(|case| {
+        // etcd needs several minutes for a case on three members.
+        let usual: &[usize] = if case.0 == CASES[0].0 && !options.smoke { &[1, 3] } else { &[1] };
+        options.members.as_deref().unwrap_or(usual).iter().map(move |size| (case, *size))
+    })
 }
 
 /// Number of runs of each contestant.

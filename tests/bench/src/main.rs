@@ -3,6 +3,7 @@
 //! describes the method.
 
 mod bad_machines;
+mod callgrind;
 mod console;
 mod counts;
 mod disk;
@@ -74,7 +75,7 @@ pub struct Options {
     /// --v2 and --secure: parts of the rows' names.
     #[arg(long, value_delimiter = ',', value_name = "ROWS")]
     only: Vec<String>,
-    /// Cluster sizes [default: 1,3 for speed rows and recipes, 1 for kubernetes]
+    /// Cluster sizes [default: 1,3 for speed rows and recipes, 1 for kubernetes, and also 3 for its first case]
     #[arg(long, value_delimiter = ',')]
     members: Option<Vec<usize>>,
     /// The usual number of keys in the section "features", which also measures ten times as many [default: 10000]
@@ -129,6 +130,8 @@ enum Other {
     Fairness(fairness::Options),
     /// Measure the reads of the web console with a million keys, alone and beside puts.
     Console,
+    /// Count the instructions and allocations of each speed row in one member. Needs valgrind.
+    Counts,
     /// Count the instructions of a put without quotas and with 1,000 of them. Needs valgrind.
     Quotas,
     /// Measure the pause of a switch from etcd with 1 GB, and of the way back.
@@ -215,6 +218,7 @@ async fn main() -> Result<()> {
         Some(Other::Maintenance(options)) => maintenance::run(options).await,
         Some(Other::Fairness(options)) => fairness::run(options).await,
         Some(Other::Console) => console::run().await,
+        Some(Other::Counts) => Box::pin(speed::count(&options)).await,
         Some(Other::Quotas) => quotas::run().await,
         Some(Other::Switch) => switch::run().await,
         Some(Other::RestorePrefix(options)) => restore_prefix::run(options).await,

@@ -1,11 +1,11 @@
 //! Counts the instructions of a put with valgrind, without quotas and with 1,000 of them.
 
+use crate::callgrind::Counted;
 use harness::{
     load::{Until, value},
     prelude::*,
 };
 use quorate_web::proto::quoratepb::{Quota, quotas_client::QuotasClient};
-use std::{fs, process::Command};
 
 const QUOTAS: usize = 1_000;
 const KEYS_PER_QUOTA: usize = 2;
@@ -14,7 +14,6 @@ const VALUE_BYTES: usize = 256;
 const LOADS: [(usize, usize); 2] = [(1, 300), (64, 2_000)];
 
 pub async fn run() -> Result<()> {
-    programs::output(Command::new("valgrind").arg("--version")).context("install valgrind")?;
     let without = instructions(0).await?;
     eprintln!("without quotas: {without:.0?}");
     let with = instructions(QUOTAS).await?;
@@ -28,12 +27,8 @@ pub async fn run() -> Result<()> {
 /// The instructions of all threads of one member for each put, under each load. Each quota has all three limits, and
 /// successive puts have different quotas.
 async fn instructions(quotas: usize) -> Result<Vec<f64>> {
-    let mut cluster = Cluster::prepare(Server::Quorate, 1, &[])?;
-    let counts = cluster.path("callgrind");
-    let valgrind = ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", "--fair-sched=yes"];
-    cluster.members[0].wrapper = valgrind.map(String::from).into();
-    cluster.members[0].wrapper.push(format!("--callgrind-out-file={counts}"));
-    cluster.start_all().await?;
+    let counted = Counted::start().await?;
+    let cluster = &counted.cluster;
     for team in 0..quotas {
         let quota = Quota {
             prefix: format!("/teams/{team:04}/").into(),
@@ -49,22 +44,12 @@ async fn instructions(quotas: usize) -> Result<Vec<f64>> {
         let key = format!("/teams/{:04}/key-{}", number * 617 % QUOTAS, number / QUOTAS % KEYS_PER_QUOTA);
         PutRequest { value: value(number, VALUE_BYTES), ..message::put(&key, "") }
     };
-    load::fill(&cluster, QUOTAS * KEYS_PER_QUOTA, put).await?;
-    let pid = cluster.members[0].pid()?.to_string();
-    let control = |action: &str| programs::output(Command::new("callgrind_control").args([action, &pid]));
-    control("--instr=on")?;
+    load::fill(cluster, QUOTAS * KEYS_PER_QUOTA, put).await?;
     let mut results = Vec::new();
-    for (dump, (clients, puts)) in (1..).zip(LOADS) {
-        control("--zero")?;
-        load::run(clients, Until::Operations(puts), async |_, number| {
-            Ok(cluster.put(put(number)).await.map(drop)?)
-        })
-        .await?;
-        control("--dump")?;
-        let text = fs::read_to_string(format!("{counts}.{dump}"))?;
-        let total =
-            text.lines().find_map(|line| line.strip_prefix("totals: ")).context("callgrind has no total")?;
-        results.push(total.trim().parse::<f64>()? / puts as f64);
+    for (clients, puts) in LOADS {
+        let put = async |_, number| Ok(cluster.put(put(number)).await.map(drop)?);
+        let load = async { Ok(load::run(clients, Until::Operations(puts), put).await?.count()) };
+        results.push(counted.each(load).await?.instructions);
     }
     Ok(results)
 }

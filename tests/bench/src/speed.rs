@@ -2,13 +2,14 @@
 
 use super::{
     Options, QUOTA, SPEED_ROUNDS, Section, Session,
+    callgrind::Counted,
     counts::{
         Counts,
         perf::{self, Counter},
         threads::Threads,
     },
     cpu, own_cpu,
-    report::Figures,
+    report::{Figures, number},
     settle,
 };
 use bytes::{Buf as _, Bytes};
@@ -141,6 +142,24 @@ pub async fn run(session: &mut Session<'_>) -> Result<()> {
             session.report.speed.push(row);
             session.save()?;
         }
+    }
+    Ok(())
+}
+
+/// Prints the instructions and allocations for one operation of each selected row.
+pub async fn count(options: &Options) -> Result<()> {
+    println!("| work | instructions | allocations |\n|---|---|---|");
+    for workload in selected(options, 1) {
+        let counted = Counted::start().await?;
+        workload.fill(&counted.cluster, options.smoke).await?;
+        let connections = Connection::open_many(&counted.cluster.addresses(), workload.connections).await?;
+        let clients = Clients::prepare(workload, &connections).await?;
+        let run = async || Ok(clients.run(options.run_time()).await?.count());
+        // valgrind translates each piece of code at its first use, which would shrink the batches.
+        counted.each(run()).await?;
+        let work = counted.each(run()).await?;
+        let allocations = if work.allocations > 0.0 { number(work.allocations) } else { "no symbols".into() };
+        println!("| {} | {} | {allocations} |", workload.name, number(work.instructions));
     }
     Ok(())
 }

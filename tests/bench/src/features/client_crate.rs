@@ -6,7 +6,7 @@ use super::{
     store::{Cpu, Store},
 };
 use harness::prelude::*;
-use quorate_client::{Client, Delivery, Keys, Update};
+use quorate_client::{Client, Delivery, Instance, Keys, Update};
 
 /// A session outlasts the pauses of a busy machine.
 const TTL: Duration = PATIENCE;
@@ -18,6 +18,9 @@ pub const FEATURES: &[Feature] = &[
     Data::Keys.reads("crate-watch", "the whole history", |store| Box::pin(connected(store, watch))),
     Data::Keys.adds("crate-update", "single keys", |store| Box::pin(connected(store, update))),
     Data::Keys.adds("crate-lock", "acquire and release", |store| Box::pin(connected(store, lock))),
+    Data::Keys
+        .adds("crate-election", "win, observe and resign", |store| Box::pin(connected(store, election))),
+    Data::Keys.adds("crate-service", "register and discover", |store| Box::pin(connected(store, service))),
     Data::Keys.adds("crate-queue", "push all, then finish all", |store| Box::pin(connected(store, queue))),
     Data::Keys.adds("crate-topic", "publish and receive", |store| Box::pin(connected(store, topic))),
 ];
@@ -84,6 +87,31 @@ async fn lock(store: &Store, client: &Client) -> Result<Cpu> {
         Ok(owner.release().await?)
     };
     store.calls(hold).await
+}
+
+async fn election(store: &Store, client: &Client) -> Result<Cpu> {
+    let election = client.election("election").ttl(TTL);
+    let observer = tokio::sync::Mutex::new(election.observe().await?);
+    let lead = async |number: usize| {
+        let leader = election.campaign(number.to_string()).await?;
+        ensure!(
+            observer.lock().await.next().await?.value == number.to_string(),
+            "another leader is observed"
+        );
+        Ok(leader.release().await?)
+    };
+    store.calls(lead).await
+}
+
+async fn service(store: &Store, client: &Client) -> Result<Cpu> {
+    let service = client.service("bench")?.ttl(TTL);
+    let seen = tokio::sync::Mutex::new((service.watch().await?, Vec::new()));
+    let register = async |number: usize| {
+        let (instances, registered) = &mut *seen.lock().await;
+        registered.push(service.register(&Instance::new(&format!("10.0.0.1:{}", number + 1))?));
+        check_count("instances", instances.changed().await?.len(), number + 1)
+    };
+    store.each(store.drawn.users, register).await
 }
 
 async fn queue(store: &Store, client: &Client) -> Result<Cpu> {

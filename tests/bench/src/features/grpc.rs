@@ -21,6 +21,8 @@ use quorate_web::proto::etcdserverpb::{
 /// The default of Kubernetes' clients.
 const PAGE_KEYS: i64 = 500;
 const TOP_KEYS: usize = 10;
+/// The hash of a password costs as much as a thousand other calls.
+const USERS_PER_LOGIN: usize = 25;
 
 pub const FEATURES: &[Feature] = &[
     Keys.reads("grpc-get", "single keys", |store| Box::pin(get(store))),
@@ -55,6 +57,7 @@ pub const FEATURES: &[Feature] = &[
     Users.reads("grpc-user-get", "each user", |store| Box::pin(get_users(store))),
     Users.reads("grpc-user-list", "all users", |store| Box::pin(list_users(store))),
     Users.removes("grpc-user-delete", "each user", |store| Box::pin(delete_users(store))),
+    Users.adds("grpc-login", "with a password", |store| Box::pin(login(store))),
     Users.adds("grpc-role-add", "each with a permission", |store| Box::pin(add_roles(store))),
     Users.reads("grpc-role-list", "all roles", |store| Box::pin(list_roles(store))),
     Users.removes("grpc-role-delete", "each role", |store| Box::pin(delete_roles(store))),
@@ -336,6 +339,18 @@ async fn change_each(store: &Store, change: impl AsyncFn(usize) -> Result<()>) -
 async fn add_users(store: &Store) -> Result<Cpu> {
     change_each(store, async |number| data::add_user(store, &format!("new-{number}"), &user(number)).await)
         .await
+}
+
+/// The other rows expect no authentication, so it ends afterwards.
+async fn login(store: &Store) -> Result<Cpu> {
+    let root = store.with_token(&users::enable(store).await?);
+    let login = async |_| {
+        ensure!(!store.token("root", users::PASSWORD).await?.is_empty(), "a login has returned no token");
+        Ok(())
+    };
+    let cpu = store.each(store.drawn.users.div_ceil(USERS_PER_LOGIN), login).await?;
+    root.auth().auth_disable(AuthDisableRequest {}).await?;
+    Ok(cpu)
 }
 
 async fn get_users(store: &Store) -> Result<Cpu> {
