@@ -1,4 +1,4 @@
-# The settings and functions that `packaging/build` and `packaging/release` share.
+# The settings and functions that the scripts of this folder share.
 cd "$(dirname "$0")/.." || exit
 umask 022
 unset RUSTFLAGS # it would drop the settings of .cargo/config.toml
@@ -13,6 +13,9 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 work=$target/packaging
 # In a shared folder, these builds and the usual ones would replace each other's build scripts and macros.
 compiled=$work/cargo
+# See `packaging/train`.
+# shellcheck disable=SC2034 # the scripts use it
+trained=packaging/profiles/$version.xz
 
 # Files in the packages get the time of the commit.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s)
@@ -57,6 +60,12 @@ compile() { # compile TARGET PROFILE OPTION..
     cargo zigbuild --locked --target "$1" --profile "$2" --target-dir "$compiled" \
     --config "target.$triple.rustflags=[$flags]" "${@:3}" ||
     fail "the build for $triple has failed, see above"
+}
+
+# Builds `quorate`, with a further flag for the compiler if one is given.
+compile_program() { # compile_program TARGET PROFILE [FLAG]
+  # Otherwise Cargo strips a profile without debug information by itself.
+  compile "$1" "$2" --package node --config "profile.$2.strip=false" --config "target.$1.rustflags=[${3:+\"$3\"}]"
 }
 
 # Has no entry for the folder itself: tar would give its mode to the directory in which root unpacks the archive.

@@ -1,6 +1,6 @@
 //! A program that runs in the background.
 
-use crate::wait::eventually;
+use crate::wait::{PATIENCE, eventually};
 use anyhow::{Context as _, Result, ensure};
 use nix::{
     sys::{
@@ -14,7 +14,7 @@ use std::{
     fs::{self, File},
     io::Write as _,
     process::{Child, Command, ExitStatus, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tempfile::TempPath;
 
@@ -106,6 +106,14 @@ impl Process {
 
     /// Sends SIGKILL and waits until the process has ended.
     pub fn kill(&mut self) -> Result<()> {
+        // A program that counts for `packaging/train` writes its counts only at a normal exit.
+        if std::env::var_os("LLVM_PROFILE_FILE").is_some() {
+            self.signal(Signal::SIGTERM)?;
+            let begun = Instant::now();
+            while !self.has_ended()? && begun.elapsed() < PATIENCE {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        }
         let mut child = self.child.take().context("the process does not run")?;
         child.kill()?;
         child.wait()?;
