@@ -4,8 +4,6 @@
 //! the end. A new field goes into the header, so that commands without it keep their bytes. Both need a new
 //! feature level: see [`Command::feature_level`].
 
-#[cfg(feature = "later-release")]
-mod later_release;
 pub mod limit;
 
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
@@ -75,10 +73,6 @@ impl Command {
     /// earlier release could not decode it, and would stop.
     #[must_use]
     pub fn feature_level(&self) -> FeatureLevel {
-        #[cfg(feature = "later-release")]
-        if !later_release::positions(self).is_empty() {
-            return later_release::LEVEL;
-        }
         if matches!(self, Self::Quota(_)) { FeatureLevel::QUOTAS } else { FeatureLevel::FIRST }
     }
 }

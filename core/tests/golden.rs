@@ -713,8 +713,7 @@ fn a_new_field_needs_a_new_version_and_old_bytes_stay_readable() {
 #[test]
 fn every_command_in_the_log_keeps_its_bytes() {
     assert_all_shown(&commands(), command_number, 21);
-    // Only the test build has this field.
-    let page = page(&commands()).replace(", keep_value: false", "");
+    let page = page(&commands());
     insta::assert_snapshot!(page);
 }
 

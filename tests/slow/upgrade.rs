@@ -3,22 +3,29 @@
 //! failure, and the history is checked.
 //!
 //! The variable `QUORATE_EARLIER` names the program of an earlier release. Without it, this release is
-//! upgraded to a test build that has the next feature level, and a new field in a put.
+//! upgraded to a build with the patch `later-release.yaml`: the next feature level, and a new field in a put.
 
 use Release::{Earlier, Later};
 use harness::{backup, prelude::*};
 use quorate_core::cluster::feature_level::FeatureLevel;
-use std::process::Command;
+use std::{path::PathBuf, process::Command, sync::LazyLock};
 
 const EARLIER: &str = "QUORATE_EARLIER";
-/// Makes the test build claim the next feature level. A released program has no such switch.
-const CLAIM: &str = "QUORATE_TEST_LATER_RELEASE";
 const LEVEL: &str = "quorate_feature_level";
 /// The error of a release that is too old for the cluster.
 const TOO_OLD: &str = "the cluster belongs to a newer release";
-/// The test build sets its new field in a put of this key: an existing key then keeps its value.
+/// The patched build sets its new field in a put of this key: an existing key then keeps its value.
 const NEW_FIELD_KEY: &str = "later-release/key";
 const REMINDER: &str = "The upgrade is not final";
+
+/// The patched build. `.ci/run` names it in a variable, because its builds in the background would lock cargo out.
+static PATCHED: LazyLock<PathBuf> = LazyLock::new(|| {
+    let built = std::env::var("QUORATE_LATER").or_else(|_| {
+        let arguments = ["run", "--quiet", "-p", "mutate", "--", "later-release"];
+        programs::output(programs::cargo().args(arguments).current_dir(programs::workspace()))
+    });
+    programs::workspace().join(built.expect("the later release builds").trim_end())
+});
 
 #[derive(Clone, Copy, Debug)]
 enum Release {
@@ -118,7 +125,7 @@ async fn a_new_cluster_has_no_upgrade_to_finalize() -> Result<()> {
     // A restore is the way back after a final upgrade, so the later release must not finalize it.
     let snapshot = backup::save(&cluster, &[])?;
     let mut restored = Cluster::prepare(Server::Quorate, 1, &[])?;
-    backup::restore(&programs::test_build()?, &snapshot, &restored.members[0])?;
+    backup::restore(&PATCHED, &snapshot, &restored.members[0])?;
     start_alone(&mut restored.members[0], Later).await?;
     assert!(status(&restored)?.contains(REMINDER));
     start_alone(&mut restored.members[0], Earlier).await?;
@@ -204,9 +211,11 @@ fn install(member: &mut Member, release: Release) -> Result<()> {
 
 /// As [`install`], with this release as the earlier one.
 fn rehearse(member: &mut Member, release: Release) -> Result<()> {
-    (member.binary, member.environment) = match release {
-        Earlier => (programs::quorate()?, Vec::new()),
-        Later => (programs::test_build()?, vec![(CLAIM.to_owned(), "1".to_owned())]),
+    // The first call comes before any load, which would stall during the build.
+    let patched = LazyLock::force(&PATCHED);
+    member.binary = match release {
+        Earlier => programs::quorate()?,
+        Later => patched.clone(),
     };
     Ok(())
 }

@@ -57,7 +57,7 @@ pub fn for_preloading(program: &Path) -> PathBuf {
 }
 
 /// Path of the program that `cargo test` has built. Unlike a released program, it has the features for tests.
-pub fn test_build() -> Result<PathBuf> {
+fn test_build() -> Result<PathBuf> {
     // Tests lie in `deps`, next to the programs. The link gives the program its real name.
     let folder = std::env::current_exe()?.ancestors().nth(2).context("no folder")?.join("under-test");
     let link = folder.join("quorate");

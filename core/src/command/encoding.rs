@@ -29,9 +29,6 @@ enum HeaderField {
     Caller(UserId),
     /// The value of each put is tagged as plain or compressed, see [`crate::storage::compression`].
     TaggedValues,
-    /// The positions of the puts with `keep_value`.
-    #[cfg(feature = "later-release")]
-    KeepValue(Vec<usize>),
 }
 
 /// The decoded header of a command.
@@ -80,13 +77,7 @@ pub fn encode_for(caller: Caller, command: &Command) -> Bytes {
     };
     let compressed = compressed(command);
     let tagged = compressed.as_ref().map(|_| HeaderField::TaggedValues);
-    let header = time.into_iter().chain(caller).chain(tagged);
-    #[cfg(feature = "later-release")]
-    let header = {
-        let positions = super::later_release::positions(command);
-        header.chain((!positions.is_empty()).then_some(HeaderField::KeepValue(positions)))
-    };
-    let header: Vec<_> = header.collect();
+    let header: Vec<_> = time.into_iter().chain(caller).chain(tagged).collect();
     let command = compressed.as_ref().unwrap_or(command);
     codec::encoded(COMMAND_VERSION, &FramedRef { header: &header, command })
 }
@@ -110,7 +101,7 @@ fn compressed(command: &Command) -> Option<Command> {
 }
 
 /// All puts of a command, in both branches of each txn.
-pub(super) fn puts_of(command: &mut Command) -> Vec<&mut Put> {
+fn puts_of(command: &mut Command) -> Vec<&mut Put> {
     let mut puts = Vec::new();
     let mut txns = Vec::new();
     match command {
@@ -172,8 +163,6 @@ fn header_of(fields: &[HeaderField]) -> Header {
             HeaderField::Time(at) => header.time = *at,
             HeaderField::Caller(user) => header.caller = Caller::User(*user),
             HeaderField::TaggedValues => {}
-            #[cfg(feature = "later-release")]
-            HeaderField::KeepValue(_) => {}
         }
     }
     header
@@ -223,12 +212,6 @@ pub(crate) fn decode_stored(bytes: &[u8]) -> Result<(Command, Header, ValueForm)
     let (Framed { header, mut command }, taken) = codec::decode(COMMAND_VERSION, bytes, bytes.len())?;
     if taken != bytes.len() {
         return Err(FrameError::Body);
-    }
-    #[cfg(feature = "later-release")]
-    for field in &header {
-        if let HeaderField::KeepValue(positions) = field {
-            super::later_release::set(&mut command, positions).ok_or(FrameError::Body)?;
-        }
     }
     let form = if header.contains(&HeaderField::TaggedValues) { ValueForm::Tagged } else { ValueForm::Plain };
     let is_malformed = |put: &&mut Put| Value::of_tagged(&put.value).is_none();

@@ -19,10 +19,6 @@ pub struct Put {
     pub prev_kv: bool,
     pub ignore_value: bool,
     pub ignore_lease: bool,
-    /// An existing key keeps its value. The log has this field in the header of the command.
-    #[cfg(feature = "later-release")]
-    #[serde(skip)]
-    pub keep_value: bool,
 }
 
 /// etcd's `DeleteRangeRequest`.

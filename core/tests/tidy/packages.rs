@@ -78,11 +78,9 @@ fn the_client_builds_without_the_server() {
 
 #[test]
 fn the_product_is_built_without_the_features_for_tests() {
-    for feature in ["test-hooks", "later-release"] {
-        assert!(has_feature(feature, "--workspace"), "{feature} was renamed");
-        assert!(
-            !has_feature(feature, "-p node -p tests -p bench --edges=normal"),
-            "enable {feature} only for tests"
-        );
-    }
+    assert!(has_feature("test-hooks", "--workspace"), "test-hooks was renamed");
+    assert!(
+        !has_feature("test-hooks", "-p node -p tests -p bench --edges=normal"),
+        "enable test-hooks only for tests"
+    );
 }

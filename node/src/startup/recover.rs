@@ -26,7 +26,6 @@ use quorate_core::{
     cluster::{
         admission::Announced,
         auto_join::is_beyond_repair,
-        feature_level::FeatureLevel,
         lineage,
         start::{self, Breakage, Data, LogFound, MemberData, Place, Start, StartError, StateFound},
     },
@@ -496,7 +495,6 @@ pub fn machine_limits(memory: MemoryBudget) -> MachineLimits {
         cached_bytes: memory.of(RECENT_ROWS),
         unpersisted_bytes: unpersisted_bytes(memory),
         earlier_bytes: quorate_core::member::index_quota_bytes(memory.index_bytes()),
-        feature_level: feature_level(),
         ..MachineLimits::default()
     }
 }
@@ -515,15 +513,6 @@ fn open_machine(
     let machine = Machine::open(settings, store.reader())?;
     check_last_row(&store.reader(), machine.view().revision())?;
     Ok(machine)
-}
-
-/// The newest feature level that this release supports.
-fn feature_level() -> FeatureLevel {
-    #[cfg(feature = "later-release")]
-    if std::env::var_os("QUORATE_TEST_LATER_RELEASE").is_some() {
-        return FeatureLevel(FeatureLevel::NEWEST.0 + 1);
-    }
-    FeatureLevel::NEWEST
 }
 
 /// Encrypts and decrypts the log.

@@ -82,6 +82,8 @@ enum Planted {
     },
     /// Build a real member for each bug in sim/mutants, for `chaos --server`, and print their folder
     Members,
+    /// Build `quorate` with the patch tests/slow/later-release.yaml, for the test of upgrades, and print its path
+    LaterRelease,
 }
 
 fn root() -> &'static Path {
@@ -108,6 +110,10 @@ fn campaign(arguments: &Arguments) -> Result<ExitCode, String> {
         }
         Some(Planted::Members) => {
             println!("{}", workspace::build_members(root())?.display());
+            return Ok(ExitCode::SUCCESS);
+        }
+        Some(Planted::LaterRelease) => {
+            println!("{}", workspace::build_later_release(root())?.display());
             return Ok(ExitCode::SUCCESS);
         }
         None => {}

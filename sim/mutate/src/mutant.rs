@@ -4,6 +4,8 @@ use crate::{mutation::Edit, workspace::read};
 use serde::Deserialize;
 use std::{ops::Range, path::Path};
 
+const NEW_OR_ADD: &str = "a change needs either `new` or `add`";
+
 /// The content of `sim/mutants/NAME.yaml`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -60,7 +62,17 @@ impl Change {
                 Edit::Close(end, close),
             ]),
             (None, Some(add)) => Ok(vec![Edit::Open(end, add.clone())]),
-            _ => Err("a change needs either `new` or `add`".into()),
+            _ => Err(NEW_OR_ADD.into()),
+        }
+    }
+
+    /// The text with this change, without a switch.
+    pub fn applied_to(&self, text: &str) -> Result<String, String> {
+        let Range { start, end } = self.find(text)?;
+        match (&self.new, &self.add) {
+            (Some(new), None) => Ok([&text[..start], new, &text[end..]].concat()),
+            (None, Some(add)) => Ok([&text[..end], add, &text[end..]].concat()),
+            _ => Err(NEW_OR_ADD.into()),
         }
     }
 
@@ -86,7 +98,11 @@ impl Change {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{mutation::apply, root, workspace::with_mutants};
+    use crate::{
+        mutation::apply,
+        root,
+        workspace::{later_release, with_mutants},
+    };
 
     #[test]
     fn the_old_text_of_each_mutant_occurs_exactly_once() {
@@ -95,6 +111,13 @@ mod tests {
             syn::parse_file(text).unwrap_or_else(|error| {
                 panic!("a mutant breaks {path}:{}: {error}", error.span().start().line)
             });
+        }
+    }
+
+    #[test]
+    fn the_patch_of_the_later_release_applies() {
+        for (path, text) in later_release(root()).unwrap_or_else(|error| panic!("{error}")) {
+            syn::parse_file(&text).unwrap_or_else(|error| panic!("the patch breaks {path}: {error}"));
         }
     }
 

@@ -1,7 +1,7 @@
 //! The mutated copy of the sources. One build of it has the switches of a whole sample, or of all mutants.
 
 use crate::finder;
-use crate::mutant::Mutant;
+use crate::mutant::{Change, Mutant};
 use crate::mutation::{Kind, Mutation, apply, rewrite};
 use anstream::eprintln;
 use std::{
@@ -38,6 +38,7 @@ const COPIED: [&str; 21] = [
     "web/proto",
     "web/src",
 ];
+const LATER_RELEASE: &str = "tests/slow/later-release.yaml";
 /// The copy has the profile of this tool, so `cargo run --release -p mutate` runs an optimised simulator.
 const PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "release" };
 const PROGRAMS: &str = if cfg!(debug_assertions) { "target/debug" } else { "target/release" };
@@ -92,7 +93,7 @@ impl Workspace {
             let copy = write_copy(&self.root, "copy", &mutated.collect())?;
             eprintln!("checking that {} mutations compile", sample.len());
             let Some(errors) = cargo(&copy, &["check", "--keep-going", "-p", "sim"])? else {
-                let simulator = build(&copy, "sim", &[])?.join("sim");
+                let simulator = build(&copy, "sim")?.join("sim");
                 return Ok(Build {
                     simulator,
                     sample: sample.iter().map(|mutation| mutation.id).collect(),
@@ -109,15 +110,64 @@ impl Workspace {
 }
 
 /// Builds the simulator with the switches of all hand-written mutants, and returns its path. With the variable
-/// `MUTATE_FEW_SEEDS`, it builds in less than half the time, and runs a third as fast.
+/// `MUTATE_FEW_SEEDS`, it builds much faster, and runs a third as fast.
 pub fn build_with_mutants(root: &Path) -> Result<PathBuf, String> {
-    let unoptimised = [
+    let files = with_mutants(root)?;
+    if std::env::var_os("MUTATE_FEW_SEEDS").is_some() {
+        return build_quickly(root, "planted", files, "sim");
+    }
+    Ok(build(&write_copy(root, "planted", &files)?, "sim")?.join("sim"))
+}
+
+/// Builds `quorate` with the patch [`LATER_RELEASE`], and returns its path.
+pub fn build_later_release(root: &Path) -> Result<PathBuf, String> {
+    build_quickly(root, "later", later_release(root)?, "quorate")
+}
+
+/// The files that [`LATER_RELEASE`] changes, with their new text.
+pub fn later_release(root: &Path) -> Result<BTreeMap<String, String>, String> {
+    let changes: Vec<Change> = serde_saphyr::from_str(&read(&root.join(LATER_RELEASE))?)
+        .map_err(|error| format!("{LATER_RELEASE}: {error}"))?;
+    let mut files = BTreeMap::new();
+    for change in changes {
+        let text = files.remove(&change.file).map_or_else(|| read(&root.join(&change.file)), Ok)?;
+        let text = change.applied_to(&text).map_err(|error| format!("{LATER_RELEASE}: {error}"))?;
+        files.insert(change.file, text);
+    }
+    Ok(files)
+}
+
+/// Builds one program of a copy with these changed files, and returns its path. It optimises none of our packages, and
+/// reuses the dependencies that `cargo test` has compiled.
+fn build_quickly(
+    root: &Path,
+    name: &str,
+    changed: BTreeMap<String, String>,
+    program: &str,
+) -> Result<PathBuf, String> {
+    // Dependencies keep their features only in a copy of all packages, and with `--test`.
+    let mut files = read_all(root, &["core", "node", "sim", "tests", "web"])
+        .map_err(|error| format!("cannot read {}: {error}", root.display()))?;
+    files.extend(changed);
+    // With the same version, the packages of the copy would overwrite the compiled originals.
+    let version = format!("version = \"{}", env!("CARGO_PKG_VERSION"));
+    let manifest = read(&root.join("Cargo.toml"))?.replacen(&version, &format!("{version}+{name}"), 1);
+    files.insert("Cargo.toml".into(), manifest);
+    let copy = write_copy(root, name, &files)?;
+    let arguments = [
+        "build",
+        &format!("--bin={program}"),
+        "--test=tidy",
+        &format!("--config=build.build-dir={:?}", root.join("target")),
         "--config=profile.dev.package.quorate-core.opt-level=0",
         "--config=profile.dev.package.quorate-testkit.opt-level=0",
         "--config=profile.dev.package.sim.opt-level=0",
     ];
-    let options = if std::env::var_os("MUTATE_FEW_SEEDS").is_some() { &unoptimised[..] } else { &[] };
-    Ok(build(&write_copy(root, "planted", &with_mutants(root)?)?, "sim", options)?.join("sim"))
+    eprintln!("building `{program}` in {}", copy.display());
+    match cargo(&copy, &arguments)? {
+        Some(errors) => Err(format!("cannot build `{program}` in {}:\n{errors}", copy.display())),
+        None => Ok(copy.join(PROGRAMS).join(program)),
+    }
 }
 
 /// Builds `quorate` with these switches. Returns a folder with a script for each mutant, which runs the program
@@ -127,7 +177,7 @@ pub fn build_members(root: &Path) -> Result<PathBuf, String> {
     // This replaces the files of `node/client` and `node/wire` with those that have switches.
     files.extend(with_mutants(root)?);
     files.entry("Cargo.toml".into()).and_modify(|text| *text = with_only(&["node/program"], text));
-    build(&write_copy(root, "node", &files)?, "node", &[])?;
+    build(&write_copy(root, "node", &files)?, "node")?;
     let folder = root.join("target/mutate/members");
     for (switch, mutant) in Mutant::read_all(root)?.iter().enumerate() {
         let script = folder.join(&mutant.name);
@@ -153,9 +203,9 @@ fn write_copy(root: &Path, name: &str, files: &BTreeMap<String, String>) -> Resu
 }
 
 /// Builds one package of a copy. Returns the folder with the programs.
-fn build(copy: &Path, package: &str, options: &[&str]) -> Result<PathBuf, String> {
+fn build(copy: &Path, package: &str) -> Result<PathBuf, String> {
     eprintln!("building `{package}` with the switches; this takes minutes after a change of the sources");
-    match cargo(copy, &[&["build", "-p", package], options].concat())? {
+    match cargo(copy, &["build", "-p", package])? {
         Some(errors) => Err(format!("cannot build `{package}` in {}:\n{errors}", copy.display())),
         None => Ok(copy.join(PROGRAMS)),
     }
@@ -184,16 +234,17 @@ pub fn with_mutants(root: &Path) -> Result<BTreeMap<String, String>, String> {
     if errors.is_empty() { Ok(files) } else { Err(errors.join("\n")) }
 }
 
-/// The files at these paths and below them.
+/// The text files at these paths and below them, without build output.
 fn read_all(root: &Path, paths: &[&str]) -> io::Result<BTreeMap<String, String>> {
     let (mut files, mut paths) = (BTreeMap::new(), Vec::from_iter(paths.iter().map(ToString::to_string)));
     while let Some(path) = paths.pop() {
         if root.join(&path).is_dir() {
             for entry in fs::read_dir(root.join(&path))? {
-                paths.push(format!("{path}/{}", entry?.file_name().to_string_lossy()));
+                let name = entry?.file_name();
+                paths.extend((name != "target").then(|| format!("{path}/{}", name.display())));
             }
-        } else {
-            files.insert(path.clone(), fs::read_to_string(root.join(path))?);
+        } else if let Ok(text) = String::from_utf8(fs::read(root.join(&path))?) {
+            files.insert(path, text);
         }
     }
     Ok(files)
@@ -242,7 +293,14 @@ fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, Strin
 
 /// Returns the compiler's messages if the command fails.
 fn cargo(copy: &Path, arguments: &[&str]) -> Result<Option<String>, String> {
-    let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // Some build scripts would see the variables of `cargo run` as changes, and run again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
+            cargo.env_remove(name);
+        }
+    }
+    let output = cargo
         .args(arguments)
         .args(["--quiet", "--message-format", "short", "--target-dir", "target", "--profile", PROFILE])
         .current_dir(copy)

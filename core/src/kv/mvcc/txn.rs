@@ -271,8 +271,6 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
     pub fn put(&mut self, put: &Put) -> Result<PutReply, Stop> {
         let RangeReply { mut kvs, unread, .. } = self.previous(put.prev_kv, &put.key, &Bytes::new())?;
         let kept = if put.ignore_value { self.current(&put.key)?.map(|kv| kv.value()) } else { None };
-        #[cfg(feature = "later-release")]
-        let kept = if put.keep_value { self.current(&put.key)?.map(|kv| kv.value()) } else { kept };
         let lease = if put.ignore_lease { self.current_lease(&put.key) } else { put.lease };
         let id = self.take_id();
         self.store.counts.puts += 1;

@@ -58,9 +58,6 @@ pub(crate) fn range(request: pb::RangeRequest) -> Result<Range, RequestError> {
 #[must_use]
 pub fn put(request: pb::PutRequest) -> Put {
     Put {
-        // The key stands in for a new field of the request.
-        #[cfg(feature = "later-release")]
-        keep_value: request.key.starts_with(b"later-release/"),
         key: request.key,
         value: request.value,
         lease: LeaseId(request.lease),
