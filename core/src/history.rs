@@ -15,7 +15,7 @@ mod outline;
 mod receipts;
 
 pub use loss::{Fork, Holder, Loss};
-pub(crate) use outline::{BEGINS_MAX, Begins};
+pub(crate) use outline::Begins;
 pub use outline::{Outline, Point};
 pub use receipts::Receipts;
 

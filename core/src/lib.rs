@@ -64,51 +64,6 @@ pub mod v2;
 pub mod wal;
 pub mod watch;
 
-/// Lists constants with their paths: `module => NAME NAME;`.
-#[macro_export]
-macro_rules! named_constants {
-    ($($module:path => $($name:ident)+;)+) => {
-        &[$($((concat!(stringify!($module), "::", stringify!($name)), {
-            use $module as module;
-            &module::$name
-        }),)+)+]
-    };
-}
-
-/// The constants of this package from which docs/reference/limits.md gets its values.
-pub const LIMIT_CONSTANTS: &[(&str, &dyn core::fmt::Debug)] = named_constants! {
-    crate::cluster::admission => MEMBERS_SEEN_MAX MEMBER_CONNECTIONS_MAX;
-    crate::cluster::admission::addresses => HELLO_URLS_MAX;
-    crate::cluster::auto_join => REPLACEMENTS_MAX REPLACEMENTS_PERIOD REPLACEMENT_PAUSE REPLACEMENT_PAUSE_MAX;
-    crate::cluster::auto_join::applicant => CALLERS_MAX;
-    crate::cluster::lineage => FORKS_MAX;
-    crate::history => BEGINS_MAX;
-    crate::kv::browse => PAGE_ENTRIES_MAX PAGE_KEY_BYTES;
-    crate::kv::browse::search => SLICE_BYTES;
-    crate::kv::mvcc::deletion => PIECE_KEYS_MAX;
-    crate::kv::mvcc::index_log => SORTED_BYTES_MAX;
-    crate::kv::mvcc::txn => APPLY_READ_BYTES;
-    crate::kv::quota => PERIOD_MAX_S;
-    crate::command => COMMAND_BYTES COMMAND_KEYS_MAX LEASE_TTL_MAX_S TXN_DEPTH_MAX;
-    crate::consensus::durability => OUTSTANDING_WRITES_MAX WAITING_MESSAGES_MAX;
-    crate::consensus::proposal => PENDING_TIMEOUTS_MAX;
-    crate::consensus::read_index => READS_PER_MESSAGE;
-    crate::consensus::reconfiguration => CHANGES_WAITING_MAX JOINING_MAX;
-    crate::consensus::senders => AHEAD_MAX;
-    crate::cluster::joining => JOIN_TIMEOUT;
-    crate::machine::compaction_hashes => KEPT_MAX PENDING_MAX;
-    crate::machine::earlier => SHORT_SWEEPS_MAX SWEEP_INTERVAL;
-    crate::member::agreement => KEPT_MAX;
-    crate::member::auto_compaction => SEEN_MAX;
-    crate::member::disk => EXHAUSTED_BYTES RESERVE_BYTES RESERVE_BYTES_MIN;
-    crate::member::next_deadline => LOOKED_AT_PER_MS;
-    crate::member::pace => IDLE_SLICES;
-    crate::member::v2_expiry => PAUSE;
-    crate::v2::event => HISTORY_BYTES HISTORY_EVENTS;
-    crate::v2::path => DEPTH_MAX PATH_BYTES_MAX;
-    crate::v2::request => EXPIRED_MAX;
-};
-
 #[cfg(test)]
 extern crate self as quorate_core;
 

@@ -94,6 +94,6 @@ fn a_loss_names_the_revisions_that_each_side_lacks() {
 #[test]
 fn forgotten_beginnings_prove_nothing() {
     let forked = after(&Outline::default(), 2, &[Payload::Begin(9)]);
-    let long = after(&forked, 3, &alloc::vec![Payload::Begin(9); BEGINS_MAX + 1]);
+    let long = after(&forked, 3, &alloc::vec![Payload::Begin(9); outline::BEGINS_MAX + 1]);
     assert_eq!((compare(&long, &copy()), long.shared_revision(&copy())), (Relation::Ahead, None));
 }

@@ -31,6 +31,9 @@ macro_rules! shares {
             #[doc = concat!("The share for ", $what, ".")]
             pub const $name: Share = Share { parts: $parts, what: $what };
         )*
+
+        /// All shares, with their names. Their sum is below the whole budget.
+        pub const SHARES: &[(&str, Share)] = &[$((stringify!($name), $name),)*];
     };
 }
 
@@ -50,12 +53,6 @@ shares! {
     RECENT_ROWS: 1, "newest rows, for readers and watchers";
     LOG_TAIL: 1, "newest log entries, for followers that are slightly behind";
 }
-
-/// All shares, with their paths. Their sum is below the whole budget.
-pub const SHARES: &[(&str, &Share)] = quorate_core::named_constants! {
-    crate::memory => ANSWERS RECEIVED RESULTS PROPOSALS WATCH_RESPONSES STREAMS UNAPPLIED_LOG
-        PEER_INBOX UNPERSISTED BLOCK_CACHE VALUE_MEMTABLE MEMTABLE RECENT_ROWS LOG_TAIL;
-};
 
 /// The limit from which the budget is derived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
