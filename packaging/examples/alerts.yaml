@@ -191,7 +191,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the bucket or the disk of the backup is slow or unreachable"
+          summary: "the backup is {{ $value }} s behind: its bucket or disk is slow or unreachable"
           runbook_url: DOCS/guides/alerts.md#quoratebackupslow
       - alert: quorateBackupMissing
         expr: absent(quorate_backup_snapshot_timestamp_seconds)

@@ -168,23 +168,6 @@ fn mutants_page_names_existing_mutants_and_tests() {
     );
 }
 
-/// An alert links to the section with its name.
-#[test]
-fn every_alert_has_a_section_in_the_guide() {
-    let rules = document("packaging/examples/alerts.yaml");
-    let guide = document("docs/guides/alerts.md");
-    let sections: BTreeSet<String> =
-        prose(&guide).filter_map(|line| line.strip_prefix("### ")).map(anchor).collect();
-    let rules: Vec<&str> = rules.split("- alert: ").skip(1).collect();
-    assert!(rules.len() > 15, "the rules are read");
-    let has_section = |rule: &&&str| {
-        rule.split_once("runbook_url: DOCS/guides/alerts.md#")
-            .is_some_and(|(_, link)| link.lines().next().is_some_and(|section| sections.contains(section)))
-    };
-    let missing = rules.iter().filter(|rule| !has_section(rule)).filter_map(|rule| rule.lines().next());
-    assert_none(missing, "describe these alerts in docs/guides/alerts.md");
-}
-
 /// Operators look up the label of `quorate_requests_refused_total` on this page.
 #[test]
 fn limits_that_count_rejections_are_documented() {

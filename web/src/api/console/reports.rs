@@ -35,7 +35,7 @@ use std::{
 };
 
 /// Time for the report of another member.
-const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
+pub(super) const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Time for the answer of the leader, which waits until its successor is elected.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reports are reused for this time, so the traffic between members does not grow with the open pages.

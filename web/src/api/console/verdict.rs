@@ -1,6 +1,8 @@
 //! The verdict on the health of the cluster: a pure function of the members' reports. The console, the metrics
-//! and `quorate status` only show it. docs/guides/operations.md lists the findings with their thresholds.
+//! and `quorate status` only show it. docs/guides/alerts.md lists the findings with their thresholds.
 
+#[cfg(test)]
+mod alerts_page;
 mod availability;
 mod capacity;
 mod durability;

@@ -18,9 +18,9 @@ const STALLED_MS: u64 = 1_500;
 /// Coarse steps. A periodic compaction runs at least once an hour.
 const UNCOMPACTED_STEPS: usize = 120;
 /// Growth is extrapolated to at most this multiple of the time for which it has lasted.
-const FORECAST_FACTOR: f64 = 30.0;
+pub(crate) const FORECAST_FACTOR: f64 = 30.0;
 /// An election is recent for this time.
-const NEW_TERM_MS: u64 = 300_000;
+pub(crate) const NEW_TERM_MS: u64 = 300_000;
 
 /// A certificate of this member that has expired or expires soon.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]

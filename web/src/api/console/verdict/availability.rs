@@ -10,7 +10,7 @@ use quorate_core::{command::AlarmKind, consensus::Trouble, history::Fork, types:
 use std::collections::BTreeSet;
 
 /// Elections in five minutes that are normal: killing three members one after the other can need three.
-const ELECTIONS_MAX: usize = 3;
+pub(super) const ELECTIONS_MAX: usize = 3;
 
 pub(super) fn no_leader(evidence: &Evidence<'_>) -> Option<Finding> {
     let down = evidence.down();

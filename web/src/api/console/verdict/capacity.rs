@@ -9,10 +9,10 @@ use quorate_core::{command::AlarmKind, consensus::ShortageKind};
 
 /// Shares of the quota.
 pub(super) const QUOTA_WARNING: f64 = 0.8;
-const QUOTA_CRITICAL: f64 = 0.95;
+pub(super) const QUOTA_CRITICAL: f64 = 0.95;
 /// History of either size needs a compaction.
-const HISTORY_VERSIONS: u64 = 500_000;
-const HISTORY_BYTES: u64 = 1 << 30;
+pub(super) const HISTORY_VERSIONS: u64 = 500_000;
+pub(super) const HISTORY_BYTES: u64 = 1 << 30;
 
 pub(super) fn quota(evidence: &Evidence<'_>) -> Option<Finding> {
     if evidence.alarms.iter().any(|alarm| alarm.kind.public() != AlarmKind::Corrupt) {

@@ -5,13 +5,13 @@ use super::{
     finding::{Finding, Kind, duration},
 };
 
-const BEHIND_MS: u64 = 30_000;
+pub(super) const BEHIND_MS: u64 = 30_000;
 /// The time that a new leader has to read the backup, or to save its first snapshot.
-const UNKNOWN_MS: u64 = 5_000;
+pub(super) const UNKNOWN_MS: u64 = 5_000;
 /// As in the alert `quorateBackupFails`.
-const FAILING_MS: u64 = 900_000;
+pub(super) const FAILING_MS: u64 = 900_000;
 /// A restore or a replacement is reported for this time.
-const RECENT_MS: u64 = 3_600_000;
+pub(super) const RECENT_MS: u64 = 3_600_000;
 
 pub(super) fn backup(evidence: &Evidence<'_>) -> Option<Finding> {
     let leader = evidence.leader()?;

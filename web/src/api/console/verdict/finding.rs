@@ -23,70 +23,61 @@ pub(super) enum Level {
     Critical,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Kind {
-    NoLeader,
-    Alarm,
-    MemberDown,
-    MemberUnstarted,
-    Diverged,
-    SlowDisk,
-    Disconnected,
-    OneWayLink,
-    NewConnections,
-    LostEntries,
-    SlowLink,
-    StalledApply,
-    DiskSpace,
-    Memory,
-    History,
-    BlockedLog,
-    Lag,
-    Elections,
-    Quota,
-    Overload,
-    SlowRequests,
-    Certificate,
-    BackupBehind,
-    BackupRefused,
-    Restored,
-    Replaced,
+macro_rules! kinds {
+    ($($kind:ident => $title:literal,)*) => {
+        #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+        #[serde(rename_all = "snake_case")]
+        pub(super) enum Kind {
+            $($kind,)*
+        }
+
+        impl Kind {
+            #[cfg(test)]
+            pub const ALL: &[Self] = &[$(Self::$kind,)*];
+
+            fn title(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $title,)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    NoLeader => "No leader",
+    Alarm => "Alarm",
+    MemberDown => "Member down",
+    MemberUnstarted => "Member not started",
+    Diverged => "Diverged member",
+    SlowDisk => "Slow disk",
+    Disconnected => "Broken link",
+    OneWayLink => "One-way link",
+    NewConnections => "New connections fail",
+    LostEntries => "Entries get lost",
+    SlowLink => "Slow link",
+    StalledApply => "Stalled member",
+    DiskSpace => "Disk fills",
+    Memory => "Memory fills",
+    History => "History grows",
+    BlockedLog => "Blocked log",
+    Lag => "Lagging member",
+    Elections => "Frequent elections",
+    Quota => "Quota fills",
+    Overload => "Overload",
+    SlowRequests => "Slow requests",
+    Certificate => "Certificate expires",
+    BackupBehind => "Backup behind",
+    BackupRefused => "Backup refused",
+    Restored => "Recently restored",
+    Replaced => "Member replaced",
 }
 
 impl Finding {
     pub fn new(kind: Kind, members: Vec<String>, cause: String, next_step: &'static str) -> Self {
-        let title = match kind {
-            Kind::NoLeader => "No leader",
-            Kind::Alarm => "Alarm",
-            Kind::MemberDown => "Member down",
-            Kind::MemberUnstarted => "Member not started",
-            Kind::Diverged => "Diverged member",
-            Kind::SlowDisk => "Slow disk",
-            Kind::Disconnected => "Broken link",
-            Kind::SlowLink => "Slow link",
-            Kind::OneWayLink => "One-way link",
-            Kind::NewConnections => "New connections fail",
-            Kind::LostEntries => "Entries get lost",
-            Kind::StalledApply => "Stalled member",
-            Kind::DiskSpace => "Disk fills",
-            Kind::Memory => "Memory fills",
-            Kind::History => "History grows",
-            Kind::BlockedLog => "Blocked log",
-            Kind::Lag => "Lagging member",
-            Kind::Elections => "Frequent elections",
-            Kind::Quota => "Quota fills",
-            Kind::Overload => "Overload",
-            Kind::SlowRequests => "Slow requests",
-            Kind::Certificate => "Certificate expires",
-            Kind::BackupBehind => "Backup behind",
-            Kind::BackupRefused => "Backup refused",
-            Kind::Restored => "Recently restored",
-            Kind::Replaced => "Member replaced",
-        };
         let level =
             if matches!(kind, Kind::NoLeader | Kind::Alarm) { Level::Critical } else { Level::Warning };
-        Self { kind, level, title: title.into(), cause, next_step, members }
+        Self { kind, level, title: kind.title().into(), cause, next_step, members }
     }
 
     pub fn critical_if(self, is_critical: bool) -> Self {

@@ -8,22 +8,22 @@ use crate::observe::observations::{reports::Report, symptoms::Symptoms};
 use quorate_core::{consensus::Trouble, types::MemberId};
 
 /// A disk is slow from this mean of its syncs on.
-const SLOW_SYNC_MS: f64 = 100.0;
+pub(super) const SLOW_SYNC_MS: f64 = 100.0;
 /// Requests queue up if this many are in progress, and take this long.
-const QUEUE_REQUESTS: f64 = 16.0;
-const QUEUE_MS: f64 = 100.0;
+pub(super) const QUEUE_REQUESTS: f64 = 16.0;
+pub(super) const QUEUE_MS: f64 = 100.0;
 /// This many requests in progress are a flood if they take this multiple of the time for disk and network.
-const FLOOD_REQUESTS: f64 = 128.0;
-const FLOOD_FACTOR: f64 = 3.0;
+pub(super) const FLOOD_REQUESTS: f64 = 128.0;
+pub(super) const FLOOD_FACTOR: f64 = 3.0;
 /// Bulk work is a flood if it waits for its share this often in a second.
-const FLOOD_WAITS_PER_S: f64 = 3.0;
+pub(super) const FLOOD_WAITS_PER_S: f64 = 3.0;
 /// A client that writes less is not named as the source of bulk work.
 const BULK_BYTES_PER_S: f64 = 1e6;
 /// From this mean on, requests are reported as slow even without a known cause.
-const SLOW_REQUEST_MS: f64 = 500.0;
+pub(super) const SLOW_REQUEST_MS: f64 = 500.0;
 
 /// An output of the log is blocked if one line takes this long.
-const BLOCKED_LOG_MS: u64 = 2_000;
+pub(super) const BLOCKED_LOG_MS: u64 = 2_000;
 
 fn has_slow_disk(report: &Report) -> bool {
     report.symptoms.disk_hangs() || report.symptoms.fsync_ms >= SLOW_SYNC_MS
