@@ -33,6 +33,8 @@ pub struct EtcdLog {
     pub vote: Option<MemberId>,
     /// The entries up to the end of the log, without gaps. They include all that the database lacks.
     pub entries: Vec<EtcdEntry>,
+    /// The last entry in a snapshot that the log names.
+    snapshot: LogIndex,
     /// Describes an interrupted write at the end of the log, for the operator.
     pub torn: Option<String>,
 }
@@ -70,12 +72,21 @@ impl EtcdLog {
         Ok(())
     }
 
+    /// The last entry that the log has, or has replaced by a snapshot.
+    #[must_use]
+    pub fn end(&self) -> LogIndex {
+        self.entries.last().map_or(self.snapshot, |last| last.id.index.max(self.snapshot))
+    }
+
     fn take(&mut self, record: &[u8]) -> Result<(), String> {
         match self.records.decode(record)? {
             EtcdRecord::Identity(cluster, member) => self.identity = Some((cluster, member)),
             EtcdRecord::Entry(entry) => self.add(entry)?,
             EtcdRecord::HardState { term, vote, .. } => (self.term, self.vote) = (term, vote),
-            EtcdRecord::Snapshot(last) => self.discard_conflict(last),
+            EtcdRecord::Snapshot(last) => {
+                self.snapshot = self.snapshot.max(last.index);
+                self.discard_conflict(last);
+            }
             EtcdRecord::Other => {}
         }
         Ok(())

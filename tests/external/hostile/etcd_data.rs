@@ -31,6 +31,27 @@ async fn a_part_of_etcds_data_directory_is_rejected_unchanged() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_log_of_etcd_that_was_cut_between_two_records_is_rejected_unchanged() -> Result<()> {
+    let (etcd, _) = stopped_etcd().await?;
+    let theirs = etcd.path("m1");
+    let logs = files::list(&etcd.members[0].data_dir.join("member/wal"))?;
+    let log = logs.iter().find(|file| file.extension().is_some_and(|end| end == "wal")).context("no log")?;
+    let (bytes, mut end) = (fs::read(log)?, 0);
+    for _ in 0..20 {
+        // A record begins with its length, and is padded to a multiple of 8 bytes.
+        let length = u32::from_le_bytes(*bytes[end..].first_chunk().context("the log is too short")?);
+        end += 8 + (length as usize).next_multiple_of(8);
+    }
+    fs::write(log, &bytes[..end])?;
+    let before = files::fingerprint(theirs.as_ref())?;
+    let mut quorate = etcd.members[0].twin();
+    quorate.binary = programs::quorate()?;
+    quorate.start_failing(&["the write-ahead log ends with entry", "nothing was changed"]).await?;
+    assert_eq!(files::fingerprint(theirs.as_ref())?, before);
+    Ok(())
+}
+
+#[tokio::test]
 async fn check_reads_the_data_of_etcd() -> Result<()> {
     let (etcd, database) = stopped_etcd().await?;
     let mut check = Command::new(programs::quorate()?);

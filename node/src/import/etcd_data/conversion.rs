@@ -93,6 +93,14 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted> {
     let mut notes = Vec::new();
     let snapshot = newest_snapshot(&places.snap, applied, &mut notes)?;
     let log = read_log(&places.log, snapshot.last.index, applied)?;
+    // A log that was cut between two records is valid, and so is its commit index. Only the database shows the cut.
+    let end = log.end().max(snapshot.last.index);
+    ensure!(
+        end >= applied,
+        "the write-ahead log ends with entry {end}, but the database has applied entry {applied}, so later writes \
+         and a vote may be lost; nothing was changed. Start the other members, and replace this one. If there is no \
+         other, run `quorate snapshot restore --skip-hash-check` with member/snap/db"
+    );
     notes.extend(log.torn.iter().map(|torn| format!("the log of etcd ends as after a crash, with {torn}")));
     let (cluster, member) = log.identity.context("the write-ahead log does not name the member")?;
     let after = |index| log.entries.partition_point(|entry| entry.id.index <= index);
