@@ -220,7 +220,7 @@ impl Tls {
         } else {
             PeerTls::default()
         };
-        Ok(Self { clients, peers: peers.from_address(config.local_peer_address), in_use })
+        Ok(Self { clients, peers: peers.for_member(config), in_use })
     }
 }
 

@@ -14,6 +14,7 @@ mod leader_changes;
 mod logs;
 mod member_certificates;
 mod old_disks;
+mod peer_port;
 mod quotas;
 mod secured;
 mod start;

@@ -1,12 +1,16 @@
 //! The flags for the APIs of clients and their limits.
 
 use super::notation::{ValueError, duration, size};
-use crate::{Config, memory::BUDGET_LEAST_BYTES};
+use crate::{
+    Config,
+    memory::BUDGET_LEAST_BYTES,
+    security::{host, is_local},
+};
 use clap::Args;
 use quorate_core::command::COMMAND_BYTES;
-use quorate_web::url::{Address, Url};
+use quorate_web::url::Url;
 use quorate_web::{Cors, Hosts, V2Access};
-use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 /// Upper bound of `--max-request-bytes`. All members must be able to receive a request that one member
 /// accepts, even if their own flag is lower. This is half of the maximum command size, because the command of
@@ -95,22 +99,13 @@ impl ApiFlags {
         if !hosts.contains("*") {
             return Hosts::Only(hosts);
         }
-        let name = |url: &Url| match url.address() {
-            Address::Tcp { host, .. } => Some(host.to_ascii_lowercase()),
-            Address::Unix(_) => None,
-        };
-        Hosts::Own(advertised.iter().filter_map(name).collect())
+        Hosts::Own(advertised.iter().filter_map(host).collect())
     }
 }
 
 /// etcd serves v2 under every host name, so its clients may use one that this member does not know.
 pub(super) fn host_warning(config: &Config) -> Option<String> {
-    let is_exposed = |url: &Url| match url.address() {
-        Address::Tcp { host, .. } => {
-            !url.is_secure() && host != "localhost" && !host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-        }
-        Address::Unix(_) => false,
-    };
+    let is_exposed = |url: &Url| !url.is_secure() && !is_local(url);
     let is_restricted = matches!(config.hosts, Hosts::Own(_)) && config.cors != Cors::Any;
     let mut urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
     (config.v2 == V2Access::Open && is_restricted && urls.any(is_exposed)).then(|| {

@@ -99,6 +99,8 @@ pub struct Config {
     pub self_signed_years: u32,
     /// Peers must connect from an address in their certificate.
     pub checks_peer_addresses: bool,
+    /// Turns off [`Self::keeps_open_peer_urls_local`].
+    pub accepts_peers_without_certificates: bool,
     /// File with the master keys. If there is one, the data directory is encrypted.
     pub encryption_key_file: Option<PathBuf>,
     /// Whether an encrypted member may import the data of etcd, although etcd's files stay readable.
@@ -305,6 +307,7 @@ impl Config {
             client_auto_tls: flags.client_tls.auto_tls,
             peer_auto_tls: flags.peer_tls.peer_auto_tls,
             checks_peer_addresses: !flags.peer_tls.peer_skip_client_san_verification,
+            accepts_peers_without_certificates: flags.peer_tls.peers_without_certificates,
             self_signed_years: flags.tls.self_signed_cert_validity,
             client_tls: flags.client_tls.settings(&flags.tls)?,
             peer_tls: flags.peer_tls.settings(&flags.tls, flags.discovery.discovery_srv.clone())?,

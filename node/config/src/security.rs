@@ -7,7 +7,8 @@ use super::{
 };
 use anyhow::{Result, bail};
 use clap::Args;
-use std::path::PathBuf;
+use quorate_web::url::{Address, Url};
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite, crypto::aws_lc_rs};
 
 #[derive(Args)]
@@ -83,6 +84,10 @@ pub(super) struct PeerTlsFlags {
     /// any process can connect as a member
     #[arg(long)]
     pub peer_auto_tls: bool,
+    /// Accept members on other machines without a certificate, although clients need one. Any process that reaches
+    /// the peer port can then read and change every key
+    #[arg(long)]
+    pub peers_without_certificates: bool,
 }
 
 #[derive(Args)]
@@ -306,18 +311,70 @@ pub(super) fn check(config: &Config, warnings: &mut Vec<String>) -> Result<()> {
             );
         }
     }
-    let guards_clients = client_tls.client_cert_auth && listen_client_urls.iter().any(|url| url.is_secure());
-    for url in listen_peer_urls
-        .iter()
-        .filter(|url| guards_clients && !(url.is_secure() && peer_tls.client_cert_auth))
-    {
+    config
+        .check_other_members(config.initial_cluster.iter().flat_map(BTreeMap::values).flatten().cloned())?;
+    let place = if config.keeps_open_peer_urls_local() { " on this machine" } else { "" };
+    for url in listen_peer_urls.iter().filter(|url| config.guards_clients() && !config.guards_peers_at(url)) {
         warnings.push(format!(
-            "clients need a certificate, but members do not: any process that can connect to {url} can act \
+            "clients need a certificate, but members do not: any process{place} that can connect to {url} can act \
              as a member and change every key. Use an https:// URL with --peer-client-cert-auth and \
              --peer-trusted-ca-file"
         ));
     }
     Ok(())
+}
+
+impl Config {
+    /// Whether peers without a certificate must be on this machine. A peer can read and change every key, so it
+    /// would bypass the certificates that clients on other machines need.
+    #[must_use]
+    pub fn keeps_open_peer_urls_local(&self) -> bool {
+        self.guards_clients()
+            && !self.accepts_peers_without_certificates
+            && self.listen_client_urls.iter().all(|url| url.is_secure() || is_local(url))
+    }
+
+    /// Checks that the members at these peer URLs could connect to this one.
+    ///
+    /// # Errors
+    /// [`Self::keeps_open_peer_urls_local`] would keep one of them out. The text has the next step.
+    pub fn check_other_members(&self, mut urls: impl Iterator<Item = Url>) -> Result<()> {
+        let listened = &self.listen_peer_urls;
+        // If all URLs are local, a proxy on this machine passes on the connections.
+        let is_closed = self.keeps_open_peer_urls_local()
+            && !listened.iter().any(|url| self.guards_peers_at(url))
+            && !listened.iter().all(is_local);
+        let is_own = |url: &Url| self.advertise_peer_urls.iter().any(|own| host(own) == host(url));
+        if let Some(url) = urls.find(|url| is_closed && !is_local(url) && !is_own(url)) {
+            bail!(
+                "clients need a certificate, but members such as {url} do not, so any process that reaches the peer \
+                 port could read and change every key. Use https:// peer URLs with --peer-trusted-ca-file, or set \
+                 --peers-without-certificates if only members can reach that port"
+            );
+        }
+        Ok(())
+    }
+
+    fn guards_clients(&self) -> bool {
+        self.client_tls.client_cert_auth && self.listen_client_urls.iter().any(Url::is_secure)
+    }
+
+    fn guards_peers_at(&self, url: &Url) -> bool {
+        url.is_secure() && self.peer_tls.client_cert_auth
+    }
+}
+
+/// Whether only processes on this machine can connect to the URL.
+pub(super) fn is_local(url: &Url) -> bool {
+    host(url).is_none_or(|host| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
+}
+
+/// `None` for a Unix socket.
+pub(super) fn host(url: &Url) -> Option<String> {
+    match url.address() {
+        Address::Tcp { host, .. } => Some(host.to_ascii_lowercase()),
+        Address::Unix(_) => None,
+    }
 }
 
 #[cfg(test)]
@@ -386,7 +443,7 @@ mod tests {
             let warnings = warnings(&[&clients, open]);
             assert!(
                 warnings.len() == 1
-                    && warnings[0].contains(&format!("any process that can connect to {url} can act")),
+                    && warnings[0].contains(&format!("on this machine that can connect to {url} can act")),
                 "{warnings:?}"
             );
         }

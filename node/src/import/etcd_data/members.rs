@@ -1,5 +1,6 @@
 //! The members of an etcd cluster, as its log changes them.
 
+use crate::url::Url;
 use anyhow::{Context as _, Result, anyhow};
 use quorate_core::{
     command::{self, MemberAttributes},
@@ -48,6 +49,14 @@ pub struct MemberReport {
     pub client_urls: Vec<String>,
     /// Whether it receives the log but has no vote.
     pub is_learner: bool,
+}
+
+impl MemberReport {
+    /// The peer URLs, or none if one of them is malformed.
+    #[must_use]
+    pub fn urls(&self) -> Vec<Url> {
+        Url::list(&self.peer_urls).unwrap_or_default()
+    }
 }
 
 /// The members of a cluster, as etcd keeps them.

@@ -20,12 +20,13 @@ const PAGE_OF_ETCD: &str = "/raft/probing";
 /// The peer ports must be bound already.
 ///
 /// # Errors
-/// Another member still runs etcd, or the other members would not find this one. The text has the next step.
+/// Another member still runs etcd, or the other members could not connect to this one. The text has the next step.
 pub(super) fn check(config: &Config, own: &MemberReport, members: &[MemberReport]) -> Result<()> {
     let others = Vec::from_iter(members.iter().filter(|member| member.id != own.id));
     if others.is_empty() {
         return Ok(());
     }
+    config.check_other_members(others.iter().copied().flat_map(MemberReport::urls))?;
     // Quorate cannot use the keys that etcd generates.
     let has_tls = config.uses_tls_with_peers() && (config.peer_tls.own.is_some() || !config.peer_auto_tls);
     let tls = if has_tls { PeerTls::new(&config.peer_tls, false)? } else { PeerTls::default() };
@@ -51,7 +52,7 @@ async fn check_once(
     own: &MemberReport,
     others: &[&MemberReport],
 ) -> Result<()> {
-    let stored = Url::list(&own.peer_urls).unwrap_or_default();
+    let stored = own.urls();
     // Not every network lets a member reach its own address, so the flag is proof enough.
     if !stored.iter().any(|url| config.advertise_peer_urls.contains(url)) {
         let is_served =

@@ -97,6 +97,12 @@ pub enum CertificateRejection {
         /// A description of the names that the flags allow.
         allowed: String,
     },
+    /// The other side would bypass the certificates that clients need.
+    #[error(
+        "clients need a certificate, so a member on another machine needs one, too. Use https:// peer URLs with \
+         --peer-trusted-ca-file, or set --peers-without-certificates if only members can reach the peer port"
+    )]
+    Remote,
     /// The certificate has none of the allowed names.
     #[error("client certificate authentication failed: {certificate}, {allowed}")]
     Name {

@@ -13,11 +13,11 @@ use crate::{
     },
     url::{Address, Url},
 };
-use quorate_config::tls::TlsSettings;
+use quorate_config::{Config, tls::TlsSettings};
 use socket2::SockRef;
 use std::{
     future, io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     thread,
     time::Duration,
 };
@@ -33,6 +33,11 @@ use tokio_util::task::AbortOnDropHandle;
 pub struct PeerTls {
     secure: Option<Secure>,
     origin: Origin,
+    /// Even `http` URLs are dialled with TLS. Connections work in both directions, so any process at such a URL
+    /// could otherwise act as a member.
+    is_required: bool,
+    /// See [`Config::keeps_open_peer_urls_local`].
+    keeps_strangers_local: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -63,7 +68,7 @@ impl PeerTls {
         thread::Builder::new().name("peer-handshakes".into()).spawn(run)?;
         let addresses = checks_addresses.then(KnownAddresses::default);
         let secure = Some(Secure { acceptor, connector, revocations, addresses, handshakes });
-        Ok(Self { secure, origin: Origin::default() })
+        Ok(Self { secure, ..Self::default() })
     }
 
     /// Sets the source address, because peers may accept a certificate only from that address.
@@ -71,6 +76,16 @@ impl PeerTls {
     pub fn from_address(mut self, local: Option<IpAddr>) -> Self {
         self.origin.local = local;
         self
+    }
+
+    /// Applies the rules for the connections of the member with this configuration.
+    #[must_use]
+    pub(crate) fn for_member(self, config: &Config) -> Self {
+        Self {
+            is_required: config.listen_peer_urls.iter().all(Url::is_secure),
+            keeps_strangers_local: config.keeps_open_peer_urls_local(),
+            ..self.from_address(config.local_peer_address)
+        }
     }
 
     /// Connects to the member at one of these URLs. The connection ends if sent data makes no progress for
@@ -83,10 +98,13 @@ impl PeerTls {
     ) -> io::Result<(Stream, Url)> {
         // With a short election timeout, there is less time to connect.
         let pause = NEXT_ADDRESS_AFTER.min(stall / SILENCES_MAX / 4);
-        let (stream, url) = self.origin.reach(urls.to_vec(), pause, step).await?;
+        // A peer that moves to TLS has both kinds of URLs for a while.
+        let skips_plain = self.is_required && urls.iter().any(Url::is_secure);
+        let urls = urls.iter().filter(|url| url.is_secure() || !skips_plain).cloned().collect();
+        let (stream, url) = self.origin.reach(urls, pause, step).await?;
         prepare(&stream, stall)?;
         let Address::Tcp { host, .. } = url.address() else { unreachable!("it was reached over TCP") };
-        if !url.is_secure() {
+        if !url.is_secure() && !self.is_required {
             return Ok((Stream::Left(stream), url));
         }
         step.begin("the TLS handshake");
@@ -97,7 +115,15 @@ impl PeerTls {
             ));
         };
         let handshake = async move { connector.connect(&host, stream).await };
-        let stream = AbortOnDropHandle::new(handshakes.spawn(handshake)).await??;
+        let stream = match AbortOnDropHandle::new(handshakes.spawn(handshake)).await? {
+            Err(error) if !url.is_secure() => {
+                return Err(io::Error::other(format!(
+                    "no TLS at {url} ({error}), but this member requires it, because all its --listen-peer-urls are \
+                     https://. Move the other member to TLS, or keep an http:// URL in that flag until then"
+                )));
+            }
+            stream => stream?,
+        };
         Ok((Stream::Right(Box::new(stream.into())), url))
     }
 
@@ -159,6 +185,9 @@ impl PeerTls {
         address: SocketAddr,
         peer_urls: &[String],
     ) -> Result<(), CertificateRejection> {
+        if self.keeps_strangers_local && is_remote_stranger(stream, address.ip().to_canonical()) {
+            return Err(CertificateRejection::Remote);
+        }
         let (Stream::Right(stream), Some(Secure { acceptor: Some(acceptor), addresses, .. })) =
             (stream, &self.secure)
         else {
@@ -174,6 +203,17 @@ impl PeerTls {
             _ => Ok(()),
         }
     }
+}
+
+/// Whether a connection without a certificate comes from another machine. Other loopback addresses than the usual
+/// one count as such, because the proxy of a service mesh forwards remote connections from them.
+fn is_remote_stranger(stream: &Stream, source: IpAddr) -> bool {
+    let (socket, presented) = match stream {
+        Stream::Left(socket) => (socket, None),
+        Stream::Right(stream) => (stream.get_ref().0, stream.get_ref().1.peer_certificates()),
+    };
+    let is_own = socket.local_addr().is_ok_and(|own| own.ip().to_canonical() == source);
+    presented.is_none() && !is_own && source != Ipv4Addr::LOCALHOST
 }
 
 /// Limits the time for which sent data may stay unacknowledged. The default of the kernel is about 15

@@ -41,13 +41,14 @@ pub(super) async fn accept(stream: &mut Stream, reader: &mut FrameReader) -> Res
         let mut headers = [EMPTY_HEADER; HEADERS_MAX];
         let mut request = Request::new(&mut headers);
         let status = request.parse(bytes)?;
+        let has = |name: &str| request.headers.iter().any(|header| header.name.eq_ignore_ascii_case(name));
         let purpose = match request.method.zip(request.path.and_then(|path| path.split('?').next())) {
             Some(("GET", "/version")) => Some(Purpose::Version),
-            Some(("GET", "/members")) => Some(Purpose::Members),
+            // Browsers always send this header. A page could otherwise read the list by DNS rebinding.
+            Some(("GET", "/members")) if !has("accept-language") => Some(Purpose::Members),
             _ => bytes.starts_with(PEER_REQUEST.as_bytes()).then_some(Purpose::Peer),
         };
-        let upgrades = request.headers.iter().any(|header| header.name.eq_ignore_ascii_case("upgrade"));
-        Ok((status, (purpose, upgrades)))
+        Ok((status, (purpose, has("upgrade"))))
     };
     let (status, reason) = match reader.read_head(stream, parse).await? {
         (Some(Purpose::Peer), true) => {

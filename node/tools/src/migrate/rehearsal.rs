@@ -122,6 +122,10 @@ impl Findings {
     /// One direction is enough for two members, but the check can only try the direction from this one.
     async fn check_peers(&mut self, config: &Config, members: &[MemberReport]) {
         let Some(others) = members.get(1..).filter(|others| !others.is_empty()) else { return };
+        self.require(
+            "the other members could not connect",
+            config.check_other_members(others.iter().flat_map(MemberReport::urls)),
+        );
         // With generated certificates, etcd asks for none, and no authority can verify it.
         let accepts_any_server = config.peer_tls.own.is_none() && config.peer_auto_tls;
         let settings = &TlsSettings { accepts_any_server, ..config.peer_tls.clone() };
