@@ -527,9 +527,8 @@ impl<T: Io> Worker<T> {
                     let Some(admitted) = admitted else { return };
                     seen = admitted;
                 }
-                // The Host header is not checked with TLS, where DNS rebinding fails, and for metrics, which
-                // need no protection from it.
-                let is_safe = matches!(io, Stream::Right(_)) || self.options.probes.is_some();
+                // The Host header is not checked with TLS, where DNS rebinding fails.
+                let is_safe = matches!(io, Stream::Right(_));
                 let shown = match &io {
                     Stream::Left(_) => None,
                     Stream::Right(io) => io.get_ref().1.peer_certificates(),
@@ -550,6 +549,7 @@ impl<T: Io> Worker<T> {
                     },
                     names_user: names_user || self.options.is_root,
                     skips_host_check: is_safe || self.options.is_root,
+                    is_for_probes: self.options.probes.is_some(),
                     is_early: !readiness.is_ready(),
                 });
                 let activity = Arc::clone(&counted.activity);

@@ -40,6 +40,8 @@ pub struct Origin {
     pub names_user: bool,
     /// Whether its requests skip the check of host names, see [`crate::Hosts`].
     pub skips_host_check: bool,
+    /// Whether it has connected to `--listen-metrics-urls`, where host names restrict only web pages.
+    pub is_for_probes: bool,
     /// Whether the member was not ready when it accepted the connection. Its state may be older than before
     /// its restart, so the connection is only for diagnosis in the console.
     pub is_early: bool,

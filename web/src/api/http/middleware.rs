@@ -17,7 +17,7 @@ use actix_web::{
     dev::{Service, ServiceRequest, ServiceResponse},
     http::{
         ConnectionType, Method, StatusCode, Version,
-        header::{HOST, ORIGIN},
+        header::{ACCEPT_LANGUAGE, HOST, ORIGIN},
     },
 };
 use bytes::Bytes;
@@ -118,10 +118,11 @@ where
 /// Without `--host-whitelist`, pages may use only the host names that no other site can own. The GET of a page can look
 /// like that of a program, so this holds for all clients where a GET returns keys or settings.
 fn allows_host(options: &Options, request: &ServiceRequest, host: &str) -> bool {
+    let is_for_probes = request.conn_data::<Connection>().is_some_and(|of| of.origin().is_for_probes);
     let (headers, own) = match &options.hosts {
-        Hosts::Only(hosts) => return hosts.contains(host),
-        Hosts::Own(own) if options.cors != Cors::Any => (request.headers(), own),
-        Hosts::Own(_) => return true,
+        Hosts::Only(hosts) if !is_for_probes => return hosts.contains(host),
+        _ if options.cors == Cors::Any => return true,
+        Hosts::Only(names) | Hosts::Own(names) => (request.headers(), names),
     };
     // This path is decoded, as the router sees it.
     let path = request.match_info().as_str();
@@ -131,7 +132,9 @@ fn allows_host(options: &Options, request: &ServiceRequest, host: &str) -> bool 
         Some(origin) => {
             !options.cors.lists(origin) && (!request.head().upgrade() || cors::is_browser(headers))
         }
-        None => is_private,
+        // Scrapers call a member by any name. A page can change this header, but cannot remove it (Fetch standard,
+        // "fetch"), and scrapers send none.
+        None => is_private || path == "/metrics" && headers.contains_key(ACCEPT_LANGUAGE),
     };
     let is_address = || host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
     !may_be_page
