@@ -3,3 +3,6 @@ changes:
   - file: web/src/auth/tokens/json.rs
     old: now_s < end
     new: now_s < end + 60.0
+  - file: web/src/auth/tokens/json.rs
+    old: .0 <= end_ms
+    new: .0 <= end_ms + 60_000

@@ -53,23 +53,24 @@ impl Tokens {
         self.json.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Issues a token for a user of the given state. `issuer` is this member, with its time.
+    /// Issues a token for a user of the given state. `issuer` is this member, and `time` reads its clock.
     pub async fn issue(
         &self,
         server: &ServerContext,
         auth: &Auth,
         (name, user): (&str, &User),
-        issuer: (MemberId, WallMs),
+        (issuer, time): (MemberId, impl FnOnce() -> WallMs + Send + 'static),
         call: &Call,
     ) -> Result<String, ApiError> {
         let Some(json) = self.json() else {
-            return Ok(self.simple.issue(auth, user, issuer.0, issuer.1));
+            return Ok(self.simple.issue(auth, user, issuer, time()));
         };
         let name = name.to_owned();
         let revision = auth.revision();
         // A signature can take some milliseconds of processor time. In the queue of passwords, it would wait for
         // the wrong guesses of others.
-        call.in_turns(server, u64::MAX, Box::pin(async move { json.issue(&name, revision) })).await?
+        call.in_turns(server, u64::MAX, Box::pin(async move { json.issue(&name, revision, issuer, time()) }))
+            .await?
     }
 
     /// Issues a token that only [`Self::diagnosis_user`] of this process accepts.
@@ -90,9 +91,9 @@ impl Tokens {
     /// Returns the caller that a token authenticates. `time_of` returns the current time of a member's clock.
     pub fn caller(&self, auth: &Auth, token: &[u8], time_of: impl FnOnce(MemberId) -> WallMs) -> Caller {
         match self.json() {
-            Some(json) => {
-                json.read(token).map_or(Caller::InvalidToken, |(name, revision)| auth.caller(&name, revision))
-            }
+            Some(json) => json
+                .read(token, time_of)
+                .map_or(Caller::InvalidToken, |(name, revision)| auth.caller(&name, revision)),
             None => self.simple.user(auth, token, time_of).map_or(Caller::InvalidToken, Caller::User),
         }
     }

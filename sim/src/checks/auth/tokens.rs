@@ -68,9 +68,11 @@ impl Tokens {
         let end_ms = token.issued_ms + lifetime.as_millis() as u64;
         let caller = rules.caller(&token.name, token.revision);
         if are_json {
-            // Both ends are whole seconds, and each member compares them with its own clock.
+            // Both ends are whole seconds, and each member compares them with its own clock. The clock of the issuer
+            // counts, too.
             let begin_ms = token.issued_ms.saturating_sub(lifetime.as_millis() as u64);
-            let is_fresh = (begin_ms / 1_000..end_ms / 1_000).contains(&(wall_ms(cluster, member) / 1_000));
+            let is_fresh = (begin_ms / 1_000..end_ms / 1_000).contains(&(wall_ms(cluster, member) / 1_000))
+                && wall_ms(cluster, token.issuer) <= end_ms;
             return Some(if is_fresh { caller } else { Caller::InvalidToken });
         }
         // The clock of the issuer may have gone back by ten seconds.

@@ -49,7 +49,8 @@ impl<B: Backend> Service<B> {
         let auth = view.auth();
         let user = self.check_password(auth, &request.name, request.password, call).await?;
         let member = self.backend.status().raft.member;
-        let issuer = (member, self.backend.time_of(member));
+        let backend = self.backend.clone();
+        let issuer = (member, move || backend.time_of(member));
         let token =
             self.server.tokens().issue(&self.server, auth, (&request.name, user), issuer, call).await?;
         Ok(pb::AuthenticateResponse { header: self.header(view.revision()), token })

@@ -1,5 +1,8 @@
 //! JSON web tokens (RFC 7519) with etcd's claims: user name, auth revision and expiry. Members with only a
 //! public key can check tokens but not issue them.
+//!
+//! A wall clock that goes back would revive expired tokens. So a further claim has the expiry on the clock that simple
+//! tokens use, which never goes back while its member runs.
 
 use crate::{
     api_error::ApiError,
@@ -7,7 +10,10 @@ use crate::{
     runtime::wall_time,
 };
 use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
-use quorate_core::kv::auth::AuthRevision;
+use quorate_core::{
+    kv::auth::AuthRevision,
+    types::{MemberId, WallMs},
+};
 use serde::{Deserialize, Deserializer};
 use serde_json::json;
 use std::{
@@ -30,6 +36,8 @@ struct Claims {
     exp: Option<f64>,
     #[serde(default, deserialize_with = "number")]
     nbf: Option<f64>,
+    /// The issuer, and the expiry in milliseconds on its clock. Tokens of other programs have none.
+    quorate_exp: Option<(u64, u64)>,
 }
 
 /// Rejects `null`: a claim is either absent or a number.
@@ -40,6 +48,10 @@ fn number<'de, D: Deserializer<'de>>(value: D) -> Result<Option<f64>, D::Error> 
 impl Claims {
     fn are_valid_at(&self, now_s: f64) -> bool {
         self.exp.is_none_or(|end| now_s < end) && self.nbf.is_none_or(|begin| begin <= now_s)
+    }
+
+    fn are_fresh_for_issuer(&self, time_of: impl FnOnce(MemberId) -> WallMs) -> bool {
+        self.quorate_exp.is_none_or(|(issuer, end_ms)| time_of(MemberId(issuer)).0 <= end_ms)
     }
 }
 
@@ -70,18 +82,31 @@ impl JsonTokens {
         Ok(Self { ttl, keys: Keys::read(method, private, public)?, verified: Mutex::default() })
     }
 
-    /// Issues a token for a user at the current auth revision.
-    pub(super) fn issue(&self, name: &str, revision: AuthRevision) -> Result<String, ApiError> {
+    /// Issues a token for a user at the current auth revision. `time` is that of `issuer`.
+    pub(super) fn issue(
+        &self,
+        name: &str,
+        revision: AuthRevision,
+        issuer: MemberId,
+        time: WallMs,
+    ) -> Result<String, ApiError> {
         // Without a beginning, a boot with the clock behind would revive all expired tokens. The expiry lets
         // the clock of another member be one TTL ahead, so it may be as far behind.
         let now = wall_time();
         let [begin, end] = [now - self.ttl, now + self.ttl].map(|at| seconds(at).floor() as u64);
-        let claims = json!({ "username": name, "revision": revision.0, "nbf": begin, "exp": end });
+        let end_ms = time.0.saturating_add(u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX));
+        let claims = json!({
+            "username": name, "revision": revision.0, "nbf": begin, "exp": end, "quorate_exp": [issuer.0, end_ms]
+        });
         self.keys.sign(&claims).ok_or(ApiError::VerifyOnly)
     }
 
     /// Returns the user name and auth revision of a token, or `None` if it is invalid or expired.
-    pub(super) fn read(&self, token: &[u8]) -> Option<(String, AuthRevision)> {
+    pub(super) fn read(
+        &self,
+        token: &[u8],
+        time_of: impl FnOnce(MemberId) -> WallMs,
+    ) -> Option<(String, AuthRevision)> {
         let claims = self.claims(token)?;
         #[expect(
             clippy::cast_sign_loss,
@@ -89,7 +114,8 @@ impl JsonTokens {
             reason = "a revision that is none is of long ago, or to come"
         )]
         let revision = AuthRevision(claims.revision as u64);
-        claims.are_valid_at(seconds(wall_time())).then(|| (claims.username.clone(), revision))
+        let is_valid = claims.are_valid_at(seconds(wall_time())) && claims.are_fresh_for_issuer(time_of);
+        is_valid.then(|| (claims.username.clone(), revision))
     }
 
     /// Returns the claims of a token with a valid signature.
@@ -133,6 +159,16 @@ mod tests {
         JsonTokens::new(method.parse().expect("a method"), TTL, private, public)
     }
 
+    impl JsonTokens {
+        fn issue_for_alice(&self) -> Result<String, ApiError> {
+            self.issue("alice", AuthRevision(7), MemberId(1), WallMs(0))
+        }
+
+        fn read_at_once(&self, token: &[u8]) -> Option<(String, AuthRevision)> {
+            self.read(token, |_| WallMs(0))
+        }
+    }
+
     fn alice() -> Option<(String, AuthRevision)> {
         Some(("alice".into(), AuthRevision(7)))
     }
@@ -156,25 +192,25 @@ mod tests {
             ("HS512", b"secret", &[]),
         ] {
             let maker = tokens(method, private, public).unwrap_or_else(|error| panic!("{method}: {error}"));
-            let token = maker.issue("alice", AuthRevision(7)).expect("signed");
+            let token = maker.issue_for_alice().expect("signed");
             let checker = if public.starts_with(b"-----") {
                 tokens(method, &[], public).expect("a public key")
             } else {
                 maker
             };
             for _ in 0..2 {
-                assert_eq!(checker.read(token.as_bytes()), alice(), "{method}");
+                assert_eq!(checker.read_at_once(token.as_bytes()), alice(), "{method}");
             }
             let last = token.len() - 2;
             let forged = [&token[..last], if token.ends_with("AA") { "BA" } else { "AA" }].concat();
-            assert_eq!(checker.read(forged.as_bytes()), None, "{method}");
+            assert_eq!(checker.read_at_once(forged.as_bytes()), None, "{method}");
         }
     }
 
     #[test]
     fn a_token_is_invalid_on_a_clock_that_is_far_behind() {
         let tokens = tokens("HS256", b"secret", &[]).expect("a secret");
-        let token = tokens.issue("alice", AuthRevision(7)).expect("signed");
+        let token = tokens.issue_for_alice().expect("signed");
         let claims = tokens.claims(token.as_bytes()).expect("verified");
         let now = seconds(SystemTime::now());
         assert!(claims.are_valid_at(now - 30.0));
@@ -184,7 +220,7 @@ mod tests {
     #[test]
     fn public_keys_cannot_issue_tokens() {
         assert_eq!(
-            tokens("RS256", &[], RSA_PUBLIC).expect("a key").issue("alice", AuthRevision(7)),
+            tokens("RS256", &[], RSA_PUBLIC).expect("a key").issue_for_alice(),
             Err(ApiError::VerifyOnly)
         );
     }
@@ -199,13 +235,10 @@ mod tests {
             tokens("ES256", private, &other).expect("pub-key contains the public key of priv-key")
         });
         for (maker, checker) in [(&old, &new), (&new, &old)] {
-            assert_eq!(
-                checker.read(maker.issue("alice", AuthRevision(7)).expect("signed").as_bytes()),
-                alice()
-            );
+            assert_eq!(checker.read_at_once(maker.issue_for_alice().expect("signed").as_bytes()), alice());
         }
         let alone = tokens("ES256", next, &[]).expect("a key");
-        assert_eq!(alone.read(old.issue("alice", AuthRevision(7)).expect("signed").as_bytes()), None);
+        assert_eq!(alone.read_at_once(old.issue_for_alice().expect("signed").as_bytes()), None);
     }
 
     #[test]
@@ -253,7 +286,7 @@ mod tests {
             );
             format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(tag))
         };
-        let read = |claims| tokens.read(sign(r#"{"alg":"HS256"}"#, claims).as_bytes());
+        let read = |claims| tokens.read_at_once(sign(r#"{"alg":"HS256"}"#, claims).as_bytes());
         for good in [
             json!({ "username": "alice", "revision": 7 }),
             json!({
@@ -275,11 +308,11 @@ mod tests {
         }
         for header in [r#"{"alg":"HS512"}"#, r#"{"alg":"none"}"#] {
             assert_eq!(
-                tokens.read(sign(header, json!({ "username": "alice", "revision": 7 })).as_bytes()),
+                tokens.read_at_once(sign(header, json!({ "username": "alice", "revision": 7 })).as_bytes()),
                 None,
                 "{header}"
             );
         }
-        assert_eq!(tokens.read(b"token"), None);
+        assert_eq!(tokens.read_at_once(b"token"), None);
     }
 }
