@@ -4,9 +4,10 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use harness::{
     backup::{wait_saved_by, wipe},
     prelude::*,
+    secured::caller::{read_until_closed, send_plain},
     users::{self, FAST_LOGINS, PASSWORD},
 };
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
 
@@ -146,4 +147,114 @@ async fn an_encrypted_cluster_gets_a_readable_backup_only_on_request() -> Result
     }
     assert_eq!(harness::files::list(Path::new(&place))?, [] as [&Path; 0]);
     backup(&["--once", "--unencrypted"]).map(drop)
+}
+
+#[tokio::test]
+async fn an_encrypted_member_gets_a_readable_snapshot_only_on_request() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &[])?;
+    cluster.encrypt()?;
+    cluster.start_all().await?;
+    let (file, endpoints) = (cluster.path("snapshot"), format!("--endpoints={}", cluster.address));
+    let check = |source: &[&str]| {
+        let save =
+            |flags: &[&str]| programs::run_quorate(&[&["snapshot", "save", &file], source, flags].concat());
+        assert_contains(
+            &save(&[]).expect_err("a readable copy").to_string(),
+            &["--unencrypted", "backup --once"],
+        );
+        assert!(!Path::new(&file).exists());
+        save(&["--unencrypted"])?;
+        anyhow::Ok(fs::remove_file(&file)?)
+    };
+    check(&[&endpoints])?;
+
+    let etcdctl = cluster.path("etcdctl");
+    std::os::unix::fs::symlink(programs::quorate()?, &etcdctl)?;
+    programs::output(Command::new(etcdctl).args([
+        &endpoints,
+        "snapshot",
+        "save",
+        &cluster.path("for-etcd"),
+    ]))?;
+
+    cluster.kill_all()?;
+    check(&["--data-dir", &cluster.path("m1"), &cluster.members[0].key_flag().context("no key")?])
+}
+
+#[tokio::test]
+async fn a_learner_serves_snapshot_save() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+    cluster.members.push(cluster.new_member("learner")?);
+    cluster.add(1, true).await?;
+    let (file, learner) = (cluster.path("snapshot"), &mut cluster.members[1]);
+    learner.spawn()?;
+    eventually("the member is a learner", async || Ok(learner.client.status().await?.is_learner)).await?;
+    programs::run_quorate(&["--endpoints", &learner.client.address, "snapshot", "save", &file]).map(drop)
+}
+
+#[tokio::test]
+async fn scrapers_read_the_metrics_under_any_name_but_pages_do_not() -> Result<()> {
+    const SCRAPER: &str = "user-agent: Prometheus/3.0\r\n";
+    // A page may choose the values of both headers.
+    const PAGE: &str = "user-agent: Prometheus/3.0\r\naccept-language:\r\n";
+    let status = async |address: &str, host: &str, headers: &str| {
+        let request = format!("GET /metrics HTTP/1.1\r\nhost: {host}\r\n{headers}connection: close\r\n\r\n");
+        let response = read_until_closed(send_plain(address, request.as_bytes()).await?).await?;
+        anyhow::Ok(response.split(' ').nth(1).context("no status")?.parse::<u16>()?)
+    };
+    let probes = free_address()?;
+    let mut cluster =
+        Cluster::start(Server::Quorate, 1, &[&format!("--listen-metrics-urls=http://{probes}")]).await?;
+    for address in [&cluster.address, &probes] {
+        for (host, headers, expected) in
+            [("other", SCRAPER, 200), ("other", PAGE, 421), ("localhost", PAGE, 200)]
+        {
+            assert_eq!(status(address, host, headers).await?, expected, "{address} as {host}: {headers}");
+        }
+    }
+    cluster.members[0].set("--host-whitelist", "127.0.0.1,listed");
+    cluster.members[0].restart().await?;
+    for (host, headers, expected) in [("other", SCRAPER, 200), ("other", PAGE, 421), ("listed", PAGE, 200)] {
+        assert_eq!(status(&probes, host, headers).await?, expected, "{host}: {headers}");
+    }
+    Ok(())
+}
+
+/// Stops the wall clock of a process at the time of the last change of the file `CLOCK_FILE`, once it exists.
+const STOPPED_CLOCK: &str = r#"
+#define _GNU_SOURCE
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+int clock_gettime(clockid_t clock, struct timespec *now) {
+    struct stat file;
+    if (clock != CLOCK_REALTIME || stat(getenv("CLOCK_FILE"), &file)) return syscall(SYS_clock_gettime, clock, now);
+    *now = file.st_mtim;
+    return 0;
+}
+"#;
+
+#[tokio::test]
+async fn a_clock_that_goes_back_revives_no_signed_token() -> Result<()> {
+    const TTL: Duration = Duration::from_secs(3);
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &[FAST_LOGINS])?;
+    let [secret, library, clock, login] =
+        ["secret", "clock.so", "clock", "login"].map(|name| cluster.path(name));
+    fs::write(&secret, "a secret")?;
+    programs::compile(STOPPED_CLOCK, &["-shared", "-fPIC"], library.as_ref())?;
+    let member = &mut cluster.members[0];
+    member.set("--auth-token", &format!("jwt,sign-method=HS256,ttl={TTL:?},priv-key={secret}"));
+    member.environment.extend([("LD_PRELOAD".into(), library), ("CLOCK_FILE".into(), clock.clone())]);
+    cluster.start_all().await?;
+    let old = cluster.with_token(&users::enable(&cluster).await?);
+    fs::write(&login, "")?;
+    tokio::time::sleep(TTL + Duration::from_millis(10)).await;
+
+    fs::rename(login, clock)?;
+    assert_rejected(old.get("k").await, Code::Unauthenticated, INVALID_TOKEN);
+    let read = async || Ok(Some(cluster.login("root", PASSWORD).await?.get("k").await?));
+    eventually("a new token is valid", read).await.map(drop)
 }

@@ -104,7 +104,10 @@ async fn export(cluster: &Cluster, stopped: usize) -> Result<(String, Member)> {
     let (snapshot, from) = (cluster.path("exported"), &cluster.members[stopped]);
     let keys = from.key_flag();
     let mut command = Command::new(programs::quorate()?);
-    command.args(["snapshot", "save", &snapshot, "--data-dir"]).arg(&from.data_dir).args(keys);
+    command
+        .args(["snapshot", "save", &snapshot, "--unencrypted", "--data-dir"])
+        .arg(&from.data_dir)
+        .args(keys);
     let output = Process::spawn(&mut command)?.wait_success().await?;
     let mut member = cluster.new_member(&format!("from-{}", from.name))?;
     restore(&member.binary, &snapshot, &member)?;

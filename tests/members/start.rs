@@ -191,7 +191,15 @@ async fn a_single_member_never_replaces_its_state_by_an_older_backup() -> Result
     files::list(late.as_ref())?.iter().try_for_each(|segment| fs::write(segment, [7; 32_768]))?;
     member.start_failing(&["the backup only revision 1", "snapshot save"]).await?;
     let mut rescue = Command::new(&member.binary);
-    rescue.args(["snapshot", "save", &format!("{late}.db"), "--wal-dir", &late, "--data-dir"]);
+    rescue.args([
+        "snapshot",
+        "save",
+        &format!("{late}.db"),
+        "--wal-dir",
+        &late,
+        "--unencrypted",
+        "--data-dir",
+    ]);
     programs::output(rescue.arg(&member.data_dir).args(member.key_flag()))?;
 
     member.set("--wal-dir", &log);

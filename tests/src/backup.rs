@@ -17,7 +17,8 @@ pub fn save(cluster: &Cluster, flags: &[&str]) -> Result<String> {
     let snapshot = cluster.path("snapshot");
     let mut command = Command::new("sh");
     command.args(["-c", r#"umask 0 && exec "$0" "$@""#]).arg(programs::quorate()?).args(flags);
-    programs::output(command.args(["--endpoints", &cluster.address, "snapshot", "save", &snapshot]))?;
+    command.args(["--endpoints", &cluster.address, "snapshot", "save", &snapshot]);
+    programs::output(command.args(cluster.members[0].key_flag().map(|_| "--unencrypted")))?;
     Ok(snapshot)
 }
 

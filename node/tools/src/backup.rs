@@ -12,7 +12,7 @@
 //! [`quorate_core::cluster::backup::admit`]. [`name`] describes the objects.
 
 mod admission;
-mod cluster;
+pub(crate) mod cluster;
 pub mod earlier;
 pub mod founding;
 pub mod history;

@@ -171,7 +171,7 @@ async fn a_forced_cluster_takes_no_member_with_later_writes_and_is_forced_only_o
         let data = member.data_dir.display().to_string();
         let file = format!("{data}.db");
         let keys = member.key_flag();
-        let save = ["snapshot", "save", &file, "--data-dir", &data];
+        let save = ["snapshot", "save", &file, "--unencrypted", "--data-dir", &data];
         programs::run_quorate(&Vec::from_iter(save.into_iter().chain(keys.as_deref())))?;
         fs::remove_dir_all(&data)?;
     }

@@ -98,9 +98,11 @@ pub async fn run(mut connection: Connection, options: &ArgMatches, program: Prog
         Program::Shared(command) => {
             return super::run(connection, Style::from_arg_matches(options)?, command).await;
         }
-        Program::Snapshot(request @ snapshot::Request::Save(_)) => {
+        Program::Snapshot(snapshot::Request::Save(mut save)) => {
             connection.ask_password()?;
-            let saved = Box::pin(snapshot::run(&connection, request)).await;
+            // Scripts for etcd know no such flag.
+            save.unencrypted = true;
+            let saved = Box::pin(snapshot::run(&connection, snapshot::Request::Save(save))).await;
             return Ok(
                 saved.map_err(|error| Failure::new(INTERRUPTED, format!("{:#}", flatten_status(error))))?
             );

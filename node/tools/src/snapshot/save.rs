@@ -1,6 +1,7 @@
 //! Saves the snapshot that a member sends. The file gets its final name after a check.
 
 use crate::{
+    backup::cluster::is_encrypted,
     client::{Channel, Client, Connection},
     offline::{Source, export::export},
     output::{print_line, report},
@@ -27,12 +28,15 @@ use std::{
     time::Duration,
 };
 use tokio::{task::spawn_blocking, time::timeout};
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 
 /// The releases of etcd for which a snapshot can be written. The last one is the default.
 pub const RELEASES: [&str; 4] = ["3.4", "3.5", "3.6", "3.7"];
 /// The default of etcd's `--quota-backend-bytes`.
 const ETCD_QUOTA_BYTES: u64 = 2 << 30;
+const PLAIN_COPY: &str = "the member encrypts its data, but a snapshot has etcd's format, which is not encrypted: add \
+     --unencrypted to save a readable file. `quorate backup --once --to DIRECTORY --encryption-key-file FILE` saves an \
+     encrypted copy of a running cluster";
 
 #[derive(Args, Debug)]
 pub struct Options {
@@ -55,6 +59,9 @@ pub struct Options {
     /// If values of the stopped member are damaged: list their keys, and save all other keys without history
     #[arg(long, requires = "data_dir")]
     salvage: bool,
+    /// Save a readable file, although the member encrypts its data
+    #[arg(long)]
+    pub unencrypted: bool,
 }
 
 pub async fn run(connection: &Connection, options: &Options) -> Result<()> {
@@ -97,6 +104,7 @@ async fn write(connection: &Connection, options: &Options, path: &Path) -> Resul
     if let Some(root) = &options.data_dir {
         let wal = options.wal_dir.as_deref();
         let encryption_key_file = options.encryption_key_file.as_deref();
+        ensure!(encryption_key_file.is_none() || options.unencrypted, PLAIN_COPY);
         let exported = export(&Source { root, wal, encryption_key_file }, versions, options.salvage, path)?;
         for key in &exported.lost_keys {
             print_line(format_args!("Lost key: {}", key.escape_ascii()))?;
@@ -115,7 +123,11 @@ async fn write(connection: &Connection, options: &Options, path: &Path) -> Resul
         bail!("a snapshot is the state of one member: give only one address in --endpoints");
     };
     let limit = connection.command_timeout.unwrap_or(Duration::MAX);
-    let version = timeout(limit, receive(&client, member, release, path, None, &|_, _| {}))
+    let save = async {
+        ensure!(options.unencrypted || !encrypts(&client, member).await?, PLAIN_COPY);
+        receive(&client, member, release, path, None, &|_, _| {}).await
+    };
+    let version = timeout(limit, Box::pin(save))
         .await
         .map_err(|_| anyhow!("the snapshot is not complete after {limit:?}: raise --command-timeout"))??;
     if release.is_some() {
@@ -126,6 +138,14 @@ async fn write(connection: &Connection, options: &Options, path: &Path) -> Resul
         );
     }
     Ok(version)
+}
+
+async fn encrypts(client: &Client, member: &Channel) -> Result<bool, Status> {
+    match client.ask_member(member, is_encrypted).await {
+        // etcd has neither this method nor encryption.
+        Err(status) if status.code() == Code::Unimplemented => Ok(false),
+        answer => answer,
+    }
 }
 
 /// Writes the file and checks its digest. Returns the version of the storage. `progress` is called with the

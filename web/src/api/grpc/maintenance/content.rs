@@ -30,7 +30,9 @@ impl<B: Backend> Service<B> {
         request: ContentRequest,
         call: &Call,
     ) -> Result<BoxStream<'static, Result<ContentResponse, Status>>, ApiError> {
-        self.admit_root(call)?;
+        // Learners serve snapshots, and `snapshot save` first asks whether the member is encrypted.
+        self.admit(call, request.only_lineage)?;
+        self.require_root(call)?;
         let view = self.backend.current();
         view.check_not_diverged()?;
         let index = view.v2_index();
