@@ -182,14 +182,18 @@ async fn an_encrypted_member_gets_a_readable_snapshot_only_on_request() -> Resul
 }
 
 #[tokio::test]
-async fn a_learner_serves_snapshot_save() -> Result<()> {
-    let mut cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+async fn a_learner_tells_snapshot_save_that_it_is_encrypted() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &[])?;
+    cluster.encrypt()?;
+    cluster.start_all().await?;
     cluster.members.push(cluster.new_member("learner")?);
     cluster.add(1, true).await?;
     let (file, learner) = (cluster.path("snapshot"), &mut cluster.members[1]);
     learner.spawn()?;
     eventually("the member is a learner", async || Ok(learner.client.status().await?.is_learner)).await?;
-    programs::run_quorate(&["--endpoints", &learner.client.address, "snapshot", "save", &file]).map(drop)
+    let saved = programs::run_quorate(&["--endpoints", &learner.client.address, "snapshot", "save", &file]);
+    assert_contains(&saved.expect_err("a readable copy").to_string(), &["--unencrypted"]);
+    Ok(())
 }
 
 #[tokio::test]
