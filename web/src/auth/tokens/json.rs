@@ -37,7 +37,7 @@ struct Claims {
     #[serde(default, deserialize_with = "number")]
     nbf: Option<f64>,
     /// The issuer, and the expiry in milliseconds on its clock. Tokens of other programs have none.
-    quorate_exp: Option<(u64, u64)>,
+    steady_exp: Option<(u64, u64)>,
 }
 
 /// Rejects `null`: a claim is either absent or a number.
@@ -51,7 +51,7 @@ impl Claims {
     }
 
     fn are_fresh_for_issuer(&self, time_of: impl FnOnce(MemberId) -> WallMs) -> bool {
-        self.quorate_exp.is_none_or(|(issuer, end_ms)| time_of(MemberId(issuer)).0 <= end_ms)
+        self.steady_exp.is_none_or(|(issuer, end_ms)| time_of(MemberId(issuer)).0 <= end_ms)
     }
 }
 
@@ -96,7 +96,7 @@ impl JsonTokens {
         let [begin, end] = [now - self.ttl, now + self.ttl].map(|at| seconds(at).floor() as u64);
         let end_ms = time.0.saturating_add(u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX));
         let claims = json!({
-            "username": name, "revision": revision.0, "nbf": begin, "exp": end, "quorate_exp": [issuer.0, end_ms]
+            "username": name, "revision": revision.0, "nbf": begin, "exp": end, "steady_exp": [issuer.0, end_ms]
         });
         self.keys.sign(&claims).ok_or(ApiError::VerifyOnly)
     }
