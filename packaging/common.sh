@@ -62,10 +62,11 @@ compile() { # compile TARGET PROFILE OPTION..
     fail "the build for $triple has failed, see above"
 }
 
-# Builds `quorate`, with a further flag for the compiler if one is given.
-compile_program() { # compile_program TARGET PROFILE [FLAG]
+compile_program() { # compile_program TARGET PROFILE [FLAG OF THE COMPILER..]
+  local flag further=
+  for flag in "${@:3}"; do further+="\"$flag\","; done
   # Otherwise Cargo strips a profile without debug information by itself.
-  compile "$1" "$2" --package node --config "profile.$2.strip=false" --config "target.$1.rustflags=[${3:+\"$3\"}]"
+  compile "$1" "$2" --package node --config "profile.$2.strip=false" --config "target.$1.rustflags=[$further]"
 }
 
 # Has no entry for the folder itself: tar would give its mode to the directory in which root unpacks the archive.
