@@ -88,7 +88,7 @@ mod tests {
             shared.publish(Arc::clone(&next));
             next
         };
-        let copy = || (0..=COPIED_AT_USE).map(|_| own.get()).last().unwrap();
+        let copy = || (0..COPIED_AT_USE).fold(own.get(), |_, _| own.get());
         assert!(!Arc::ptr_eq(&copy(), &shared.view.borrow()));
         assert!(Arc::ptr_eq(&publish(), &own.get()));
         let kept = Arc::downgrade(&copy());

@@ -3,7 +3,7 @@
 use super::{
     supply::PowerSupply,
     undo::{NOTES, close_notes, create_notes},
-    workload::{FIRST_REVISION, Workload},
+    workload::{FIRST_REVISION, JOURNALED_REVISION, Workload},
 };
 use harness::{files, fixture::SMALL_MEMORY, prelude::*};
 use quorate_core::{types::SegmentId, wal::segment_file_name};
@@ -24,6 +24,9 @@ const COMPACTION_REVISIONS: i64 = 10;
 const MIDDLE_REVISION: i64 = 18;
 /// A defragmentation follows this revision. It replaces the journal of fjall, and deletes tables.
 const DEFRAGMENTED_REVISION: i64 = 31;
+
+/// Longer than the state store waits for a further batch.
+const JOURNALED_PAUSE: Duration = Duration::from_millis(80);
 
 /// The events in the life of the recorded member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -129,6 +132,9 @@ impl Recording {
             if revision % COMPACTION_REVISIONS == 0 && client.compact_physically(oldest).await.is_ok() {
                 compact_revision = Some(oldest);
                 acknowledged.push(Acknowledged { position: position()?, revision, compact_revision });
+            }
+            if revision >= JOURNALED_REVISION {
+                tokio::time::sleep(JOURNALED_PAUSE).await;
             }
             if revision == DEFRAGMENTED_REVISION {
                 client.maintenance().defragment(DefragmentRequest {}).await?;

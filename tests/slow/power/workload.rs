@@ -18,6 +18,11 @@ const VALUE_BYTES_MAX: u64 = 768 << 10;
 /// A small value shares its sectors with other records.
 const SMALL_BYTES_MAX: u64 = 1 << 10;
 
+/// From this revision on, writes come one by one, and are just too small for a file of their own. So they fill the
+/// journal of fjall, which most earlier ones bypass.
+pub const JOURNALED_REVISION: i64 = 60;
+const JOURNALED_BYTES: usize = 450 << 10;
+
 /// Has one write for each revision.
 #[derive(Debug)]
 pub struct Workload {
@@ -70,6 +75,8 @@ impl Workload {
         let mut random = Random::new(self.seed, revision.cast_unsigned());
         let bytes_max = if random.one_in(6) { SMALL_BYTES_MAX } else { VALUE_BYTES_MAX };
         let [start, length] = [VALUE_BYTES_MAX, bytes_max].map(|bound| random.below(bound) as usize);
+        let is_journaled = revision >= JOURNALED_REVISION && bytes_max == VALUE_BYTES_MAX;
+        let length = if is_journaled { JOURNALED_BYTES } else { length };
         let value = (!random.one_in(8)).then(|| self.noise.slice(start..start + length));
         [(format!("key{}", random.below(KEYS)), value), (COUNTER.to_owned(), Some(Bytes::new()))]
     }
