@@ -4,5 +4,6 @@ changes:
     old: now_s < end
     new: now_s < end + 60.0
   - file: web/src/auth/tokens/json.rs
-    old: .0 <= end_ms
-    new: .0 <= end_ms + 60_000
+    after: time_of(MemberId(issuer)).0 <=
+    old: end_ms
+    new: end_ms + 60_000
