@@ -44,7 +44,7 @@ use tokio::{
 const _: () =
     assert!(INPUTS_PER_FLUSH <= INBOX_INPUTS, "the inbox must have room for the inputs of one flush");
 
-/// The connection of one worker to the member. A request takes no lock that another worker takes, too.
+/// The connection of one worker to the member, with its own copy of what each request needs.
 #[derive(Clone, Debug)]
 pub struct MemberHandle(Arc<Worker>);
 
