@@ -53,8 +53,17 @@ impl Disk {
     }
 
     fn recover_from(&self, applied: LogIndex, seed: u8) -> Result<Recovered, WalDamage> {
+        self.recover_with(SETTINGS, applied, seed)
+    }
+
+    fn recover_with(
+        &self,
+        settings: WalSettings,
+        applied: LogIndex,
+        seed: u8,
+    ) -> Result<Recovered, WalDamage> {
         let mut recovery =
-            Recovery::new(applied, SETTINGS, [seed; 32]).decrypted_by(encrypted::cipher(self.is_encrypted));
+            Recovery::new(applied, settings, [seed; 32]).decrypted_by(encrypted::cipher(self.is_encrypted));
         for (segment, bytes) in &self.files {
             // Like a host, so that all tests of damage also cover files of which only the preamble is read.
             if recovery.identity().is_some() && is_blank(*segment, &bytes[..RECORDS_START.min(bytes.len())]) {

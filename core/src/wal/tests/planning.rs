@@ -111,6 +111,31 @@ fn only_the_first_segment_is_small() {
 }
 
 #[test]
+fn a_log_continues_after_a_crash_at_each_operation_that_begins_a_short_segment() {
+    let settings = WalSettings { segment_bytes: 2 << 20, ..SETTINGS };
+    let beginnings: [fn(&mut Planner); 2] = [
+        |planner| _ = planner.purge(),
+        |planner| planner.install_imported(entry(1, 2, 0).id, StateNumber(1)),
+    ];
+    for begin in beginnings {
+        let mut planner = Planner::bootstrap(identity(), founders(), settings, [7; 32]).planner;
+        let mut before = Disk::default();
+        write(&mut planner, &mut before);
+        begin(&mut planner);
+        let (_, ops) = planner.seal().unwrap();
+        for done in 0..=ops.len() {
+            let mut disk = before.clone();
+            disk.apply(&ops[..done]);
+            let mut planner = disk.recover_with(settings, LogIndex(0), 9).unwrap().planner;
+            let entries = [3, 4, 5].map(|index| entry(1, index, 600 << 10));
+            entries.iter().for_each(|entry| planner.append(&Record::Entry(entry.clone())));
+            write(&mut planner, &mut disk);
+            assert!(disk.recover_with(settings, LogIndex(0), 10).unwrap().entries.ends_with(&entries));
+        }
+    }
+}
+
+#[test]
 fn next_segment_is_prepared_once() {
     let (mut planner, mut disk) = started();
     assert_eq!(planner.prepare(), Some((SegmentId(2), SETTINGS.segment_bytes)));
