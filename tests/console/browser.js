@@ -57,12 +57,18 @@ export async function open(path, { member = 0, origin = originOf(member) } = {})
   return page;
 }
 
-export async function closePages(printsText) {
+/** The start of what each open page shows. */
+export const describePages = () =>
+  Promise.all(
+    opened.map(async ({ page }) => {
+      const text = await page.locator('main').innerText().catch(String);
+      return `${page.url()} ${JSON.stringify(text)}`.replace(/(.{1,2})\1{20,}/g, '$1…').slice(0, 4000);
+    }),
+  );
+
+export async function closePages() {
   const all = opened.splice(0);
-  for (const { page } of all) {
-    if (printsText) console.log(page.url(), JSON.stringify(await page.locator('body').innerText()));
-    await page.context().close();
-  }
+  for (const { page } of all) await page.context().close();
   assert.deepEqual(
     all.flatMap(({ faults }) => faults),
     [],

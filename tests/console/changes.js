@@ -144,6 +144,21 @@ export const claims = {
     await call('v3/kv/deleterange', { key: base64('/lines') });
   },
 
+  async 'of a large text, only the part in view is laid out, and a copy has all of it'() {
+    const text = `${'line\n'.repeat(40_000)}${'😀 '.repeat(20_000)}end`;
+    await put('/large', text);
+    const value = (await open('key?key=/large')).locator('pre');
+    const { isLaidOut, copied } = await value.evaluate((pre) => {
+      const inner = pre.lastElementChild?.appendChild(document.createElement('span'));
+      const isLaidOut = inner?.checkVisibility({ contentVisibilityAuto: true });
+      getSelection().selectAllChildren(pre);
+      return { isLaidOut, copied: getSelection().toString() };
+    });
+    assert.equal(isLaidOut, false);
+    assert.ok(copied === text, `the copy has ${copied.length} of ${text.length} characters`);
+    await call('v3/kv/deleterange', { key: base64('/large') });
+  },
+
   async 'on a phone, the comparison stays in view beside a long history'() {
     for (let version = 1; version <= 60; version++) await put('/versions', `version ${version}`);
     const page = await open('key?key=/versions');

@@ -2,7 +2,7 @@
 // `cargo test --test external console` starts the members and runs this file.
 
 import { claims as access } from './access.js';
-import { browser, closePages } from './browser.js';
+import { browser, closePages, describePages } from './browser.js';
 import { claims as changes } from './changes.js';
 import { claims as charts } from './charts.js';
 import { claims as faults } from './faults.js';
@@ -35,10 +35,10 @@ let [passed, failed] = [0, 0];
 for (const [claim, check] of Object.entries(claims)) {
   const errors = [];
   await check().catch((error) => errors.push(error));
-  await closePages(errors.length > 0).catch((error) => errors.push(error));
-  console.log(
-    errors.length > 0 ? `FAILED: ${claim}\n${errors.map((error) => error.stack).join('\n')}` : claim,
-  );
+  const shown = errors.length > 0 ? await describePages() : [];
+  await closePages().catch((error) => errors.push(error));
+  const lines = [...errors.map((error) => error.stack), ...shown];
+  console.log(errors.length > 0 ? `FAILED: ${claim}\n${lines.join('\n')}` : claim);
   errors.length > 0 ? failed++ : passed++;
 }
 console.log(`console: ${passed} passed, ${failed} failed`);

@@ -90,7 +90,6 @@ function hex(bytes) {
 
 /** Colours the names of fields, and comments. @param {string} text */
 function coloured(text) {
-  if (text.length > COLOURED_BYTES_MAX) return text;
   const name = new RegExp(`^([ -]*)(${STRING}|\\w[\\w./-]*)(:(?: .*)?)$`);
   return text.split('\n').map((line) => {
     const parts = name.exec(line);
@@ -98,6 +97,14 @@ function coloured(text) {
     return /^\s*#/.test(line) ? muted(`${line}\n`) : `${line}\n`;
   });
 }
+
+/**
+ * A browser needs seconds to lay out a megabyte of short lines. It skips the parts that are not in view. A part ends
+ * with a line if it can.
+ * @param {string} text
+ */
+const inParts = (text) =>
+  (text.match(/[^]{1,16384}\n|[^]{1,16384}/gu) ?? []).map((part) => h('span', { class: 'part' }, part));
 
 /** The forms in which a value can be read, the best one first. @param {Bytes} bytes */
 function forms(bytes) {
@@ -144,8 +151,10 @@ function formTabs(bytes) {
       content.className = name.toLowerCase();
       const cut =
         bytes.length > COLOURED_BYTES_MAX && `\n⋯ only the first ${size(COLOURED_BYTES_MAX)} are shown`;
-      if (name === 'Hex') fill(content, hex(bytes.slice(0, COLOURED_BYTES_MAX)), cut);
-      else fill(content, name === 'Text' ? text() : coloured(text()));
+      if (name === 'Hex') return fill(content, hex(bytes.slice(0, COLOURED_BYTES_MAX)), cut);
+      const shown = text();
+      if (shown.length > COLOURED_BYTES_MAX) fill(content, inParts(shown));
+      else fill(content, name === 'Text' ? shown : coloured(shown));
     }),
   );
   buttons[0].click();
