@@ -107,6 +107,7 @@ impl Leader {
         }
         self.heartbeat_at = shared.now + interval;
         self.send_heartbeats(&self.issue_receipts(shared), shared, out);
+        self.ask_for_reports(shared, out);
         self.yield_if_due(shared, out);
         shared.release_log();
         shared.write_if_idle();
@@ -154,7 +155,17 @@ impl Leader {
     /// The member to transfer leadership to: the voter with the highest rank, then with the longest log,
     /// then the one heard last. `None` if this member is the only voter.
     pub(super) fn successor(&self, shared: &Shared) -> Option<MemberId> {
-        let voters = self.peers.iter().filter(|(id, _)| shared.configuration().is_voter(**id));
+        self.successor_among(shared, |_| true)
+    }
+
+    /// As [`Self::successor`], among the voters that `accepts` accepts.
+    pub(super) fn successor_among(
+        &self,
+        shared: &Shared,
+        accepts: impl Fn(MemberId) -> bool,
+    ) -> Option<MemberId> {
+        let voters =
+            self.peers.iter().filter(|(id, _)| shared.configuration().is_voter(**id) && accepts(**id));
         voters
             .max_by_key(|(id, peer)| {
                 (self.rank(**id, shared), peer.matched, peer.heard, core::cmp::Reverse(**id))
@@ -217,8 +228,12 @@ impl Leader {
             // copies of entries no longer count, or if it was removed.
             return !shared.durability.has_failed() && !Self::has_left(shared);
         }
-        if shared.durability.has_failed() || self.others_store_faster(shared) {
+        if shared.durability.has_failed() {
             self.transfer_away(shared);
+        } else if self.transfer.is_none()
+            && let Some(successor) = self.faster_successor(shared)
+        {
+            self.transfer_to(successor, shared);
         }
         true
     }

@@ -10,12 +10,12 @@ use super::{
     leader::{Leader, Standing},
     shared::{Milestone, Shared},
 };
-use crate::types::{MemberId, Monotonic};
+use crate::types::{MemberId, Monotonic, entry::Configuration};
 use alloc::vec::Vec;
 use core::{cmp::Reverse, time::Duration};
 
 /// The priority of a member that reports none.
-const DEFAULT_PRIORITY: u8 = 1;
+pub(super) const DEFAULT_PRIORITY: u8 = 1;
 /// Election timeouts for which a member must be healthy before the first attempt.
 const HEALTHY_TIMEOUTS: u32 = 5;
 /// How often further attempts double `HEALTHY_TIMEOUTS`.
@@ -67,11 +67,10 @@ impl Shared {
             RaftMessage::Fitness(Fitness { priority, is_able, room: self.health.room, reaches }),
             out,
         );
-        if is_able && priority > 0 {
-            let followers =
-                self.configuration().voters.iter().filter(|id| ![leader, self.member()].contains(id));
-            followers.for_each(|id| self.send(*id, RaftMessage::Ping, out));
-        }
+        // A busy member or one of priority 0 may still be the best successor of a leader in trouble.
+        let Configuration { voters, outgoing, .. } = self.configuration();
+        let followers = voters.union(outgoing).filter(|id| ![leader, self.member()].contains(id));
+        followers.for_each(|id| self.send(*id, RaftMessage::Ping, out));
     }
 
     pub(super) fn on_ping(&mut self, from: MemberId, out: &mut Vec<ConsensusEffect>) {
@@ -103,9 +102,6 @@ impl Leader {
         let now = shared.now;
         let own = shared.settings.priority;
         let timeout = shared.settings.election_timeout;
-        if own < DEFAULT_PRIORITY {
-            self.peers.keys().for_each(|peer| shared.send(*peer, RaftMessage::Ping, out));
-        }
         self.judge_health(shared);
         let better = self.standings.iter().filter(|(_, standing)| standing.fitness.priority > own);
         let best =

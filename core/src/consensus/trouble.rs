@@ -1,9 +1,11 @@
 //! A leader that cannot do its work gives up the lead, but only if other members can do it. Trouble that all
-//! members share, such as slow disks or a command that takes seconds to apply, causes no election.
+//! members share, such as slow disks or a command that takes seconds to apply, causes no election. Neither does
+//! trouble of the only member that reaches a quorum: its successor would lose, and it would lead again.
 
 use super::{
-    Consensus, ConsensusEffect, Room, Trouble,
+    Consensus, ConsensusEffect, RaftMessage, Room, Trouble,
     leader::Leader,
+    priority::DEFAULT_PRIORITY,
     proposal::PENDING_TIMEOUTS_MAX,
     quorum,
     shared::{Milestone, Shared},
@@ -93,17 +95,42 @@ impl Leader {
             out.push(ConsensusEffect::GivingUp(Trouble::CommitStalls));
             return false;
         }
-        let found = self.own_trouble(shared);
+        let found = self.successor(shared).and_then(|successor| self.own_trouble(successor, shared));
         self.trouble.take_if(|(known, _)| Some(*known) != found);
         let Some(found) = found else { return true };
         let (trouble, since) = *self.trouble.get_or_insert((found, now));
-        if self.transfer.is_none() && now.since(since) >= shared.patience(trouble) * (1 << self.doublings) {
+        let helps =
+            |id| self.own_trouble(id, shared) == Some(trouble) && self.reaches_quorum(id, shared, |_| true);
+        if self.transfer.is_none()
+            && now.since(since) >= shared.patience(trouble) * (1 << self.doublings)
+            && let Some(successor) = self.successor_among(shared, helps)
+        {
             self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
             self.trouble = Some((trouble, now + shared.settings.election_timeout));
             out.push(ConsensusEffect::GivingUp(trouble));
-            self.transfer_away(shared);
+            self.transfer_to(successor, shared);
         }
         true
+    }
+
+    /// Asks for reports while this member may soon need a successor. A report names the members that have answered
+    /// since the one before, so this begins some heartbeats before the decision.
+    pub(super) fn ask_for_reports(&self, shared: &Shared, out: &mut Vec<ConsensusEffect>) {
+        let is_writing_slowly =
+            shared.durability.oldest_write().is_some_and(|begun| !shared.is_recent(begun));
+        let seeks_successor = self.transfer.is_none() && (self.trouble.is_some() || is_writing_slowly);
+        if shared.settings.priority < DEFAULT_PRIORITY || seeks_successor {
+            self.peers.keys().for_each(|peer| shared.send(*peer, RaftMessage::Ping, out));
+        }
+    }
+
+    /// Whether a follower reaches a quorum of the members that `counts` accepts, by its own report.
+    fn reaches_quorum(&self, follower: MemberId, shared: &Shared, counts: impl Fn(MemberId) -> bool) -> bool {
+        let reaches = |id| {
+            [follower, shared.member()].contains(&id)
+                || self.standings.get(&follower).is_some_and(|of| of.fitness.reaches.contains(&id))
+        };
+        quorum::reached(shared.configuration(), |id| counts(id) && reaches(id))
     }
 
     fn is_able(&self, member: MemberId, shared: &Shared) -> bool {
@@ -117,8 +144,10 @@ impl Leader {
     }
 
     /// The trouble that this leader has, and that its successor would not have.
-    fn own_trouble(&self, shared: &Shared) -> Option<Trouble> {
-        let successor = self.successor(shared).filter(|id| self.hears(*id, shared))?;
+    fn own_trouble(&self, successor: MemberId, shared: &Shared) -> Option<Trouble> {
+        if !self.hears(successor, shared) {
+            return None;
+        }
         // Even a busy successor is better than a failed write.
         if shared.health.room <= Room::Low && self.room_of(successor, shared) > Room::Low {
             return Some(Trouble::LowDisk);
@@ -127,12 +156,12 @@ impl Leader {
             .then_some(Trouble::ApplyStalls)
     }
 
-    /// Whether a write of this member is stalled, and the others have proved that they can do without it: a quorum of
-    /// them has quickly stored entries that left well after the stall began. An earlier entry would prove nothing,
-    /// because their disks may have stalled a moment later. After a stall of all disks, old writes are left
+    /// The successor if a write of this member is stalled, and the others have proved that they can do without it: a
+    /// quorum of them has quickly stored entries that left well after the stall began. An earlier entry would prove
+    /// nothing, because their disks may have stalled a moment later. After a stall of all disks, old writes are left
     /// although this disk works again, so only its present write is compared.
-    pub(super) fn others_store_faster(&self, shared: &Shared) -> bool {
-        let Some(begun) = shared.durability.oldest_write() else { return false };
+    pub(super) fn faster_successor(&self, shared: &Shared) -> Option<MemberId> {
+        let begun = shared.durability.oldest_write()?;
         let stall = shared.now.since(begun);
         let busy = shared.durability.busy_since().map_or(stall, |since| shared.now.since(since));
         let is_faster = |id| {
@@ -142,7 +171,8 @@ impl Leader {
                     && peer.delay(shared.now) * (2 * WRITE_SPREAD) < busy
             })
         };
-        stall > shared.settings.election_timeout && quorum::reached(shared.configuration(), is_faster)
+        let helps = |id| self.reaches_quorum(id, shared, is_faster);
+        (stall > shared.settings.election_timeout).then(|| self.successor_among(shared, helps))?
     }
 
     /// Whether a member gets no entries, because its disk is full and the others are a quorum.

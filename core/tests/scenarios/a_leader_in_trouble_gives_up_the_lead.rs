@@ -29,6 +29,33 @@ fn a_leader_in_trouble_gives_up_the_lead() {
 }
 
 #[test]
+fn a_leader_in_trouble_hands_over_only_to_a_member_that_reaches_a_quorum() {
+    let troubles: [fn(&mut World, u64); 3] =
+        [World::stall_disk, World::stall_machine, |world, id| world.consensus_mut(id).set_room(Room::Low)];
+    for (number, trouble) in troubles.into_iter().enumerate() {
+        // Followers reach each other only through the member `hub`.
+        for (hub, leader, elections) in [(1, 1, 0), (4, 4, 1)] {
+            let mut world = World::new(7);
+            world.traced = false;
+            world.elect(1);
+            let term = world.term(1);
+            for (from, to) in (2..=7).flat_map(|from| (2..=7).map(move |to| (from, to))) {
+                if from != hub && to != hub {
+                    world.cut(from, to);
+                }
+            }
+            trouble(&mut world, 1);
+            for _ in 0..300 {
+                world.propose(leader);
+                world.run(ELECTION_TIMEOUT / 5);
+            }
+            let result = (world.role(leader), world.term(leader) - term);
+            assert_eq!(result, (Role::Leader, elections), "trouble {number}, hub {hub}");
+        }
+    }
+}
+
+#[test]
 fn a_leader_steps_down_if_only_its_heartbeats_pass() {
     let mut world = led_by_1();
     world.hold(|envelope| envelope.message.is_bulk() && [envelope.from, envelope.to].contains(&MemberId(1)));
