@@ -316,14 +316,18 @@ pub struct WalSettings {
     pub spare_segments: usize,
 }
 
-/// Maximum size of the first segment. A start reads the newest segment to its end, so a small one lets a
-/// member with little data start fast.
-const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
+/// Maximum size of a segment that nobody could prepare: the first one, and that of an import or a purge. A start also
+/// reads the newest segment to its end, so a short one lets a member with little data start fast.
+const SHORT_SEGMENT_BYTES: u64 = 1 << 20;
 
 impl WalSettings {
+    fn short_bytes(self) -> u64 {
+        self.segment_bytes.min(knob!(SHORT_SEGMENT_BYTES, 8 << 10))
+    }
+
     /// The length of a new file for this segment, unless a record needs more.
     fn usual_bytes(self, segment: SegmentId) -> u64 {
-        self.segment_bytes.min(if segment == SegmentId(1) { FIRST_SEGMENT_BYTES } else { u64::MAX })
+        if segment == SegmentId(1) { self.short_bytes() } else { self.segment_bytes }
     }
 }
 

@@ -5,9 +5,7 @@ use super::log::{Segment, SegmentedLog};
 use super::record::{
     LogPosition, Preamble, RECORDS_START, ReadRecord, SegmentTag, encode, preamble, read, read_preamble,
 };
-use super::{
-    Cipher, FIRST_SEGMENT_BYTES, Identity, Location, Record, Recovered, SegmentHeader, WalDamage, WalSettings,
-};
+use super::{Cipher, Identity, Location, Record, Recovered, SegmentHeader, WalDamage, WalSettings};
 use crate::history::{Chain, History, Mark, Receipts};
 use crate::storage::WalOp;
 use crate::types::entry::Entry;
@@ -266,7 +264,7 @@ impl Planner {
 
     /// As [`Self::install`], for the new log of an imported state. Its segment is as short as a first one.
     pub fn install_imported(&mut self, last: LogId, state: StateNumber) {
-        self.install_in(FIRST_SEGMENT_BYTES, last.into(), state);
+        self.install_in(self.settings.short_bytes(), last.into(), state);
     }
 
     fn install_in(&mut self, segment_bytes_max: u64, last: Mark, state: StateNumber) {
@@ -304,7 +302,7 @@ impl Planner {
         // A spare file still has the records of its earlier life.
         self.remove_spares(0);
         // No file may be prepared, and writes wait while the new one is filled with zeros.
-        self.begin_segment_of(FIRST_SEGMENT_BYTES, 0);
+        self.begin_segment_of(self.settings.short_bytes(), 0);
         // A prepared file stays unused, so the host needs no other one.
         if self.prepared > last {
             self.prepared = self.tag.segment.next();

@@ -170,7 +170,7 @@ impl Recovery {
     fn add_spare(&mut self, segment: SegmentId, length: u64, front: &[u8]) -> Result<(), WalDamage> {
         // A segment also looks blank if it was cut within its preamble. But a purge and an import create a short
         // file, which stays blank if the power fails before its first write.
-        if length != self.settings.usual_bytes(SegmentId(1)) {
+        if length != self.settings.short_bytes() {
             check_length(segment, length, self.settings.usual_bytes(segment))?;
         }
         if let Some(written) = written_as(front).filter(|_| self.identity.is_some())

@@ -1,0 +1,6 @@
+# As it happened: Recovery expected only the first segment to be short, and took a later one for a file that was cut.
+harm: A member refuses to start after a power cut before the first write to the segment of a purge.
+changes:
+  - file: core/src/wal/recovery.rs
+    old: length != self.settings.short_bytes()
+    new: 'true'
