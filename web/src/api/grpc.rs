@@ -9,6 +9,7 @@ mod cluster;
 pub mod convert;
 mod election;
 mod health;
+mod in_order;
 pub(crate) mod kv;
 pub(crate) mod lease;
 mod lock;

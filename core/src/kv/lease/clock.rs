@@ -1,7 +1,8 @@
 //! The remaining time of leases. Only the leader knows this time. The leader measures it on its own monotonic
 //! clock, starting when it is elected.
 //!
-//! No step has to visit all leases: they are ordered by deadline, and a new leader loads them in slices.
+//! No step has to visit all leases: they are ordered by deadline, and a new leader loads them in slices. A renewal
+//! leaves a lease at its place in this order. It moves when that place is due, so once for several renewals.
 
 use super::{Lease, LeaseCall, LeaseChange, LeaseTime};
 use crate::command::{Checkpointed, Command, LeaseCheckpoint, LeaseExpire};
@@ -24,7 +25,7 @@ pub struct LeaseLimits {
     /// Maximum number of expiries in the log that are not applied yet. If many leases expire together, a
     /// client's write therefore waits for at most this many deletions.
     pub pending_expiries: usize,
-    /// Number of leases that a new leader loads at once.
+    /// Number of leases that a new leader loads at once, and of renewed ones that move at once.
     pub loaded_at_once: usize,
     /// Maximum number of lease requests that wait at the leader, from all members. Further ones are rejected.
     pub calls: usize,
@@ -82,7 +83,7 @@ struct Tenure {
     /// Leases that were loaded, granted or renewed.
     timings: BTreeMap<LeaseId, Timing>,
     /// Invariant: each lease with a timing is in `deadlines`, and in `checkpoints` if it is checkpointed,
-    /// unless an entry for it is pending.
+    /// unless an entry for it is pending. Its places are [`Timing::listed`].
     deadlines: BTreeSet<(Monotonic, LeaseId)>,
     checkpoints: BTreeSet<(Monotonic, LeaseId)>,
     pending_expiries: usize,
@@ -99,6 +100,8 @@ struct Tenure {
 struct Timing {
     deadline: Monotonic,
     checkpoint_at: Monotonic,
+    /// The two times as they were when the lease was last ordered. A renewal only makes them later.
+    listed: (Monotonic, Monotonic),
     pending: Option<Pending>,
 }
 
@@ -175,10 +178,11 @@ impl LeaseClock {
         let mut checkpoint = Monotonic::NEVER;
         let limits = self.limits;
         for (timing, lease) in tenure.timings.values().zip(self.known.values()) {
-            let Timing { deadline, checkpoint_at: at, pending } = *timing;
+            let Timing { deadline, checkpoint_at: at, listed, pending } = *timing;
+            assert!(listed.0 <= deadline && listed.1 <= at, "a lease is listed too late: {self:?}");
             assert_eq!(at < Monotonic::NEVER, seconds(lease.ttl_s) > limits.checkpoint_above, "{self:?}");
             match pending {
-                None => (expiry, checkpoint) = (expiry.min(deadline), checkpoint.min(at)),
+                None => (expiry, checkpoint) = (expiry.min(listed.0), checkpoint.min(listed.1)),
                 Some(Pending::Clearing) => checkpoint = Monotonic::default(),
                 Some(Pending::Checkpoint) => assert!(at <= now || lease.remaining_s.is_some(), "{self:?}"),
                 Some(Pending::Expiry) => assert!(deadline <= now, "an early expiry: {self:?}"),
@@ -246,12 +250,9 @@ impl LeaseClock {
     pub fn on_arrival(&mut self, now: Monotonic, call: LeaseCall) {
         let (LeaseCall::KeepAlive(id), Some(tenure)) = (call, &mut self.tenure) else { return };
         let Some(lease) = self.known.get(&id) else { return };
-        let deadline = now + seconds(lease.ttl_s);
         let timing = tenure.timing(id, lease, &self.limits);
-        match timing.pending {
-            None => tenure.resume(id, Timing { deadline, ..timing }),
-            Some(Pending::Expiry) => {}
-            Some(_) => drop(tenure.timings.insert(id, Timing { deadline, ..timing })),
+        if timing.pending != Some(Pending::Expiry) {
+            timing.deadline = now + seconds(lease.ttl_s);
         }
     }
 
@@ -273,7 +274,8 @@ impl LeaseClock {
         // pending or applied, would give the lease only its old remaining time at the next leader.
         let whole = Some(LeaseTime { ttl_s: lease.ttl_s, remaining_s: lease.ttl_s });
         if timing.pending.is_none() && lease.remaining_s.is_none() {
-            tenure.resume(id, Timing::begun(now, lease.ttl_s, lease, &self.limits));
+            *timing =
+                Timing { listed: timing.listed, ..Timing::begun(now, lease.ttl_s, lease, &self.limits) };
             self.counts.renewed += 1;
             return replies.push((caller, whole));
         }
@@ -317,11 +319,8 @@ impl LeaseClock {
 
 impl Timing {
     fn begun(at: Monotonic, length_s: i64, lease: &Lease, limits: &LeaseLimits) -> Self {
-        Self {
-            deadline: at + seconds(length_s),
-            checkpoint_at: checkpoint_at(at, lease, limits),
-            pending: None,
-        }
+        let (deadline, checkpoint_at) = (at + seconds(length_s), checkpoint_at(at, lease, limits));
+        Self { deadline, checkpoint_at, listed: (deadline, checkpoint_at), pending: None }
     }
 }
 
@@ -341,21 +340,23 @@ fn checkpoint_at(now: Monotonic, lease: &Lease, limits: &LeaseLimits) -> Monoton
 impl Tenure {
     /// The timing of a lease. One that an earlier leader granted is loaded at its first use, and its time counts from
     /// this leader's election.
-    fn timing(&mut self, id: LeaseId, lease: &Lease, limits: &LeaseLimits) -> Timing {
-        if let Some(timing) = self.timings.get(&id) {
-            return *timing;
+    fn timing(&mut self, id: LeaseId, lease: &Lease, limits: &LeaseLimits) -> &mut Timing {
+        if !self.timings.contains_key(&id) {
+            // The previous leader may have renewed the lease just before the election, so no earlier start is
+            // safe. Without the checkpoint, a long lease would never expire if leaders change more often than its
+            // TTL.
+            self.resume(
+                id,
+                Timing::begun(self.since, lease.remaining_s.unwrap_or(lease.ttl_s), lease, limits),
+            );
         }
-        // The previous leader may have renewed the lease just before the election, so no earlier start is
-        // safe. Without the checkpoint, a long lease would never expire if leaders change more often than its
-        // TTL.
-        let timing = Timing::begun(self.since, lease.remaining_s.unwrap_or(lease.ttl_s), lease, limits);
-        self.resume(id, timing);
-        timing
+        self.timings.get_mut(&id).expect("a loaded lease")
     }
 
     /// Sets the time of a lease without pending entries.
     fn resume(&mut self, id: LeaseId, timing: Timing) {
-        if let Some(before) = self.timings.insert(id, timing) {
+        let listed = (timing.deadline, timing.checkpoint_at);
+        if let Some(before) = self.timings.insert(id, Timing { listed, ..timing }) {
             self.unschedule(id, before);
         }
         self.deadlines.insert((timing.deadline, id));
@@ -388,10 +389,28 @@ impl Tenure {
             Some(Pending::Checkpoint) => self.pending_checkpoints -= 1,
             Some(Pending::Clearing) => drop(self.to_clear.remove(&id)),
             None => {
-                self.deadlines.remove(&(timing.deadline, id));
-                self.checkpoints.remove(&(timing.checkpoint_at, id));
+                self.deadlines.remove(&(timing.listed.0, id));
+                self.checkpoints.remove(&(timing.listed.1, id));
             }
         }
+    }
+
+    /// The first lease of an order, if it is due. Moves at most `moves` renewed leases that stand before it.
+    fn first_due(
+        &mut self,
+        order: fn(&Self) -> &BTreeSet<(Monotonic, LeaseId)>,
+        now: Monotonic,
+        moves: usize,
+    ) -> Option<LeaseId> {
+        for _ in 0..=moves {
+            let &(_, id) = order(self).first().filter(|(at, _)| *at <= now)?;
+            let timing = self.timings[&id];
+            if timing.listed == (timing.deadline, timing.checkpoint_at) {
+                return Some(id);
+            }
+            self.resume(id, timing);
+        }
+        None
     }
 
     fn expire(
@@ -400,10 +419,10 @@ impl Tenure {
         known: &BTreeMap<LeaseId, Lease>,
         limits: &LeaseLimits,
     ) -> Option<Command> {
-        let &(at, id) = self.deadlines.first()?;
-        if at > now || now < self.paused_until || self.pending_expiries >= limits.pending_expiries {
+        if now < self.paused_until || self.pending_expiries >= limits.pending_expiries {
             return None;
         }
+        let id = self.first_due(|tenure| &tenure.deadlines, now, limits.loaded_at_once)?;
         self.suspend(id, Pending::Expiry);
         let granted = known.get(&id).expect("each timing has a lease").granted;
         Some(Command::LeaseExpire(LeaseExpire { lease: id, granted, term: self.term }))
@@ -425,10 +444,11 @@ impl Tenure {
         while leases.len() < limits.checkpoint_leases {
             let (id, remaining_s) = if let Some(id) = self.to_clear.first() {
                 (*id, None)
-            } else if let Some((_, id)) = self.checkpoints.first().filter(|(at, _)| *at <= now) {
-                let left = self.timings.get(id).map_or(Duration::ZERO, |timing| timing.deadline.since(now));
+            } else if let Some(id) = self.first_due(|tenure| &tenure.checkpoints, now, limits.loaded_at_once)
+            {
+                let left = self.timings[&id].deadline.since(now);
                 // Rounded up, because a lease must not lose time.
-                (*id, Some((left.as_secs() + u64::from(left.subsec_nanos() > 0)).cast_signed()))
+                (id, Some((left.as_secs() + u64::from(left.subsec_nanos() > 0)).cast_signed()))
             } else {
                 break;
             };

@@ -141,7 +141,7 @@ fn the_remaining_ttl_is_below_the_granted_one() {
 fn a_keepalive_renews_the_full_ttl() {
     let mut clock = leading(limits(), &[(1, lease(5, None))]);
     assert_eq!(keep_alive(&mut clock, at(4), 1, 1), renewed(1, 5));
-    assert_eq!(clock.deadline(), at(9));
+    assert_eq!((expired(&mut clock, at(5)), clock.deadline()), (vec![], at(9)));
     let left = call(&mut clock, at(6), 2, LeaseCall::TimeToLive(LeaseId(1)));
     assert_eq!(left, [(caller(2), Some(LeaseTime { ttl_s: 5, remaining_s: 3 }))]);
     assert_eq!(keep_alive(&mut clock, at(6), 3, 77), [(caller(3), None)]);
@@ -167,6 +167,18 @@ fn pending_expiries_are_limited() {
     apply(&mut clock, at(5), vec![LeaseChange::Ended(LeaseId(2)), LeaseChange::Ended(LeaseId(3))]);
     assert_eq!(expired(&mut clock, at(5)), [4, 5]);
     assert_eq!(clock.counts, LeaseClockCounts { renewed: 0, expired: 3 });
+}
+
+#[test]
+fn renewed_leases_move_in_slices_and_hide_no_expiry() {
+    let leases: Vec<_> = (1..=100).map(|id| (id, lease(5, None))).collect();
+    let mut clock = leading(LeaseLimits { loaded_at_once: 9, ..limits() }, &leases);
+    (1..100).for_each(|id| assert_eq!(keep_alive(&mut clock, at(4), 1, id), renewed(1, 5)));
+    let mut steps = vec![];
+    while clock.deadline() <= at(5) {
+        steps.push(expired(&mut clock, at(5)));
+    }
+    assert_eq!((steps.len(), steps.concat(), clock.deadline()), (10, vec![100], at(9)));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! the remaining time.
 
 use crate::{
+    api::grpc::in_order::in_order,
     api_error::ApiError,
     backend::{Backend, Consistency},
     limits::permit::WithPermit,
@@ -21,7 +22,11 @@ use quorate_core::{
     machine::View,
     types::LeaseId,
 };
-use std::sync::Arc;
+use std::{
+    pin::pin,
+    sync::Arc,
+    task::{Poll, ready},
+};
 use tonic::Status;
 
 /// Keepalives of a stream that are processed at once. At this number, no further requests are read.
@@ -75,32 +80,34 @@ impl<B: Backend> Service<B> {
         self.admit(call, false)?;
         let login = self.login(call);
         let of_stream = Arc::new((self.clone(), call.clone()));
-        let responses = requests
-            .map(move |request| {
-                let of_stream = Arc::clone(&of_stream);
-                // Without the box, the stream would move this large future several times.
-                Box::pin(async move {
-                    let (service, call) = &*of_stream;
-                    let request = request?;
-                    let record = call.record.of_request(&request).unwrap_or_default();
-                    let response = service.keep_alive(request, login, call).await;
-                    record.finish(&response);
-                    Ok(response?)
-                })
-            })
-            .buffered(knob!(KEEP_ALIVES_AHEAD, 2));
-        let state = Box::new((responses.boxed(), self.server.stopping()));
-        let until_stop = stream::try_unfold(state, |mut state| async move {
-            let (responses, stopping) = &mut *state;
-            let is_stopping = stopping.has_begun();
-            let response = tokio::select! {
-                biased;
-                response = responses.next(), if !is_stopping => response.transpose(),
-                error = stopping.wait() => Err(Status::from(error)),
-            };
-            Ok(response?.map(|response| (response, state)))
+        let renewals = requests.map(move |request| {
+            let of_stream = Arc::clone(&of_stream);
+            async move {
+                let (service, call) = &*of_stream;
+                let request = request?;
+                let record = call.record.of_request(&request).unwrap_or_default();
+                let response = service.keep_alive(request, login, call).await;
+                record.finish(&response);
+                Ok(response?)
+            }
         });
-        Ok(until_stop.boxed())
+        let mut responses = in_order(renewals, knob!(KEEP_ALIVES_AHEAD, 2));
+        let mut stopping = self.server.stopping();
+        let mut has_failed = false;
+        let until_error = stream::poll_fn(move |context| {
+            if has_failed {
+                return Poll::Ready(None);
+            }
+            let response =
+                if stopping.has_begun() { Poll::Pending } else { responses.poll_next_unpin(context) };
+            let response = match response {
+                Poll::Ready(response) => response,
+                Poll::Pending => Some(Err(ready!(pin!(stopping.wait()).poll(context)).into())),
+            };
+            has_failed = matches!(response, Some(Err(_)));
+            Poll::Ready(response)
+        });
+        Ok(until_error.boxed())
     }
 
     async fn keep_alive(
