@@ -1,5 +1,6 @@
 //! Reads the changes in the order of their revisions: first from the revision table, then from the memory. Each
-//! row from the disk is compared with the index, which also tells garbage apart.
+//! row from the disk is compared with the index, which also tells garbage apart. A caller that reads all rows may
+//! compare their sum instead.
 
 use super::index::{KeyRecord, Version};
 use super::revision_id::first_of;
@@ -17,6 +18,14 @@ const BATCH_ROWS: usize = 32;
 const BATCH_BYTES: usize = 64 << 10;
 
 type Flow = Result<ControlFlow<()>, ReadFailed>;
+
+/// How rows from the disk are compared with the index.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Compare {
+    EachRow,
+    /// The caller compares a sum over all rows. That spares the search for each row that cannot be garbage.
+    Sum,
+}
 
 /// A row of the revision table that [`Store::scan`] has read.
 #[derive(Debug)]
@@ -63,7 +72,7 @@ impl<R: StateReader> Store<R> {
             if self.cached_from.sub == 0 { self.cached_from.main } else { self.cached_from.main.next() };
         let start = start.max(first_of(first_cached.min(self.complete_from)));
         let mut is_complete = true;
-        self.scan_complete_from(start, start.main, |id, _, change| {
+        self.scan_complete_from(start, start.main, Compare::EachRow, |id, _, change| {
             let event = change.map(|change| change.into_event(id));
             is_complete = event.is_some();
             Ok(event.map_or(ControlFlow::Break(()), &mut visit))
@@ -76,9 +85,19 @@ impl<R: StateReader> Store<R> {
     pub fn scan(
         &self,
         start: RevisionId,
+        visit: impl FnMut(Scanned) -> ControlFlow<()>,
+    ) -> Result<(), ReadFailed> {
+        self.scan_comparing(start, Compare::EachRow, visit)
+    }
+
+    /// As [`Self::scan`].
+    pub(super) fn scan_comparing(
+        &self,
+        start: RevisionId,
+        compare: Compare,
         mut visit: impl FnMut(Scanned) -> ControlFlow<()>,
     ) -> Result<(), ReadFailed> {
-        self.scan_complete_from(start, self.compact_revision, |id, bytes, change| {
+        self.scan_complete_from(start, self.compact_revision, compare, |id, bytes, change| {
             let Some(change) = change else {
                 return Ok(visit(Scanned { id, bytes, change: None, version: None }));
             };
@@ -94,15 +113,20 @@ impl<R: StateReader> Store<R> {
         &self,
         start: RevisionId,
         complete: Revision,
+        compare: Compare,
         mut visit: impl FnMut(RevisionId, usize, Option<Change>) -> Flow,
     ) -> Result<(), ReadFailed> {
+        let unsearched = match compare {
+            Compare::EachRow => self.cached_from,
+            Compare::Sum => self.cached_from.min(first_of(complete.max(Revision(0)))),
+        };
         let mut visit = |id: RevisionId, row: Row, record: Option<KeyRecord<'_>>| match row.piece_keys() {
             Some(keys) if id.main >= complete.max(self.complete_from) => {
                 let tombstone = |id, row| visit(id, 0, Some(Change { row, version: None }));
                 self.visit_piece((id, row.key(), keys), start, tombstone)
             }
             None if id.main >= complete || self.is_read_at_compaction(id, record) => {
-                if id >= self.cached_from {
+                if id >= unsearched {
                     return visit(id, row.len(), Some(Change { row, version: None }));
                 }
                 let bytes = row.len();
@@ -113,7 +137,7 @@ impl<R: StateReader> Store<R> {
         };
         // Negative revisions have no changes, but their encoded keys would sort last.
         let start = start.max(first_of(Revision(0)));
-        if start < self.cached_from && self.scan_stored(start, &mut visit)?.is_break() {
+        if start < self.cached_from && self.scan_stored(start, unsearched, &mut visit)?.is_break() {
             return Ok(());
         }
         for (id, row) in self.cached.range(Some(&start), None) {
@@ -125,16 +149,18 @@ impl<R: StateReader> Store<R> {
         Ok(())
     }
 
-    /// Visits the rows from `start` on that are not cached, each with the record of its key.
+    /// Visits the rows from `start` on that are not cached, those before `unsearched` with the record of their key.
     fn scan_stored(
         &self,
         start: RevisionId,
+        unsearched: RevisionId,
         visit: &mut impl FnMut(RevisionId, Row, Option<KeyRecord<'_>>) -> Flow,
     ) -> Flow {
         let mut visit_all = |batch: &mut Vec<(RevisionId, Row)>| {
-            let records = self.index.get_each(&batch.iter().map(|(_, row)| row.key()).collect::<Vec<_>>());
-            for ((id, row), record) in batch.drain(..).zip(records) {
-                if visit(id, row, record)?.is_break() {
+            let keys = batch.iter().take_while(|(id, _)| *id < unsearched).map(|(_, row)| row.key());
+            let mut records = self.index.get_each(&keys.collect::<Vec<_>>()).into_iter();
+            for (id, row) in batch.drain(..) {
+                if visit(id, row, records.next().flatten())?.is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
             }

@@ -1,10 +1,13 @@
 //! Reads every row back and compares it with the index, in slices. The result is the hash of
 //! [`super::hash_kv`], computed from the rows.
+//!
+//! The sum over the rows is compared with that over the index. Only if they differ, the rows are read again, and each
+//! is searched in the index. That names the damaged row, or shows that the rows on the disk are right.
 
 use super::hash_kv::{HashWalk, folded, part_of};
 use super::index::Version;
 use super::meter::ROW_WORK_BYTES;
-use super::scan::Scanned;
+use super::scan::{Compare, Scanned};
 use super::stop::Stop;
 use super::store::Store;
 use super::{KvHash, Meter};
@@ -20,8 +23,11 @@ const ROW_BYTES: usize = 4 << 10;
 /// A check of one state of the store.
 #[derive(Debug)]
 pub(crate) struct Scrub<R: StateReader> {
-    /// The state and its next row, until all rows are read.
-    rows: Option<(Store<R>, RevisionId)>,
+    /// Until the check is complete.
+    store: Option<Store<R>>,
+    /// The next row, until all rows are read.
+    next: Option<RevisionId>,
+    compare: Compare,
     /// Then this walk counts the rows that must exist.
     index: HashWalk,
     versions: u64,
@@ -34,7 +40,8 @@ impl<R: StateReader> Scrub<R> {
     /// `revision` as in [`crate::command::Range`].
     pub fn new(store: Store<R>, revision: Revision) -> Result<Self, Stop> {
         let index = HashWalk::new(&store, store.readable(revision)?);
-        Ok(Self { rows: Some((store, RevisionId::default())), index, versions: 0, sum: 0, bytes: 0 })
+        let next = Some(RevisionId::default());
+        Ok(Self { store: Some(store), next, compare: Compare::Sum, index, versions: 0, sum: 0, bytes: 0 })
     }
 
     pub const fn revision(&self) -> Revision {
@@ -52,15 +59,23 @@ impl<R: StateReader> Scrub<R> {
     /// # Errors
     /// A row is missing, damaged or unreadable.
     pub fn advance(&mut self, limit: usize) -> Result<Option<KvHash>, ReadFailed> {
-        if let Some((store, from)) = self.rows.take() {
+        let store = self.store.take();
+        if let (Some(store), Some(from)) = (&store, self.next) {
             let before = self.versions;
-            self.rows = self.read(&store, from, limit)?.map(|next| (store, next));
+            self.next = self.read(store, from, limit)?;
             test_assert!(self.versions - before <= limit as u64, "a slice reads more than {limit} rows");
-            if self.rows.is_some() {
-                return Ok(None);
-            }
         }
-        let Some((hash, _)) = self.index.advance(limit) else { return Ok(None) };
+        let Some((hash, _)) = self.next.is_none().then(|| self.index.advance(limit)).flatten() else {
+            self.store = store;
+            return Ok(None);
+        };
+        if self.compare == Compare::Sum
+            && (self.versions, self.sum) != (self.index.versions, self.index.sum())
+        {
+            (self.store, self.next, self.compare) = (store, Some(RevisionId::default()), Compare::EachRow);
+            (self.versions, self.sum) = (0, 0);
+            return Ok(None);
+        }
         let found = self.versions;
         let expected = self.index.versions;
         if found != expected {
@@ -79,7 +94,7 @@ impl<R: StateReader> Scrub<R> {
         let compacted = store.compact_revision;
         let mut visited = 0;
         let mut next = None;
-        store.scan(from, |Scanned { id, bytes, change, version }| {
+        store.scan_comparing(from, self.compare, |Scanned { id, bytes, change, version }| {
             if id.main > self.revision() || visited >= limit {
                 next = Some(id).filter(|id| id.main <= self.revision());
                 return ControlFlow::Break(());
