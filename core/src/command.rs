@@ -110,7 +110,7 @@ impl fmt::Debug for ImportStep {
 
 /// Raises the revision without changes, and compacts everything up to the new one. Clients may have seen
 /// revisions that only the lost members had. After the bump, none of these revisions is used again with other
-/// content, and watches from them end with an error.
+/// content, and watches from them end with an error. The same holds for the indexes of v2.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct BumpRevision {
     /// At least 1.

@@ -352,7 +352,7 @@ impl<R: StateReader> Applier<R> {
             Command::LeaseExpire(expire) => self.expire_lease(*expire, id),
             Command::LeaseCheckpoint(checkpoint) => Ok(self.checkpoint_leases(checkpoint, id)),
             Command::Auth(change) => Ok(self.change_auth(change)?),
-            Command::BumpRevision(bump) => Ok(self.bump_revision(*bump)?),
+            Command::BumpRevision(bump) => Ok(self.skip_revisions(*bump)?),
             Command::Lineage(step) => Ok(self.change_lineage(step)?),
             Command::FinalizeUpgrade(level) => {
                 self.change_levels(|levels, members| levels.finalize(*level, members));
@@ -457,6 +457,17 @@ impl<R: StateReader> Applier<R> {
         Ok(Reply::Compact { revision: self.store.revision })
     }
 
+    /// The index of the v2 tree rises as much as the revision.
+    fn skip_revisions(&mut self, bump: BumpRevision) -> Result<Reply, ApplyError> {
+        // 0.1.0-rc.1 may have applied an entry without a chain at another member, and it has kept the index.
+        if self.chain != Chain::default() {
+            let mut batch = WriteBatch::default();
+            self.v2.skip(bump.revisions.unsigned_abs(), &mut batch);
+            self.absorb_small(batch);
+        }
+        self.bump_revision(bump)
+    }
+
     pub(super) fn bump_revision(
         &mut self,
         BumpRevision { revisions }: BumpRevision,
@@ -476,7 +487,7 @@ impl<R: StateReader> Applier<R> {
             if let LineageStep::DrawAt(.., revision) = step
                 && *revision > self.store.revision
             {
-                self.bump_revision(BumpRevision { revisions: revision.0 - self.store.revision.0 })?;
+                self.skip_revisions(BumpRevision { revisions: revision.0 - self.store.revision.0 })?;
             }
         }
         Ok(Reply::Published)

@@ -127,6 +127,11 @@ impl Model {
         self.index
     }
 
+    /// Leaves out indexes, as a recovery does.
+    pub const fn skip(&mut self, indexes: u64) {
+        self.index += indexes;
+    }
+
     /// Returns the events since the last call.
     pub fn take_events(&mut self) -> Vec<Event> {
         core::mem::take(&mut self.events)

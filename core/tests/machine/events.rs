@@ -2,8 +2,10 @@
 
 use crate::member::{Member, delete, key, previous, put, then};
 use quorate_core::command::{BumpRevision, Command, Compact, DeleteRange, Op};
+use quorate_core::consensus::Payload;
 use quorate_core::kv::mvcc::{Event, EventKind};
 use quorate_core::types::{KeyRange, Now, Revision, StreamId};
+use quorate_core::v2;
 use quorate_core::watch::{Canceled, Hub, HubInput, HubLimits, WatchRequest};
 
 #[test]
@@ -51,6 +53,31 @@ fn watches_receive_events_after_a_raised_revision() {
     member.apply(&Command::Put(put("a", "2"))).unwrap();
     let events = published(&member, false);
     assert_eq!(events.iter().map(|response| response.events.len()).collect::<Vec<_>>(), [1], "{events:?}");
+}
+
+#[test]
+fn a_bump_skips_v2_indexes_and_ends_their_history_unless_the_first_candidate_may_have_applied_it() {
+    for (is_chained, is_used, skipped) in [(true, true, 1_000), (true, false, 0), (false, true, 0)] {
+        let mut member = Member::new(100);
+        if is_chained {
+            member.apply_payload(Payload::Begin(1));
+        }
+        let point = v2::WatchPoint { path: v2::NodePath::parse("/a").unwrap(), recursive: false };
+        if is_used {
+            let condition = v2::Condition::Set;
+            let write =
+                v2::Write { value: "v".into(), is_directory: false, ttl_s: None, refresh: false, condition };
+            let request = v2::Request { path: point.path.clone(), change: v2::Change::Write(write) };
+            member.apply(&Command::V2(request)).unwrap();
+        }
+        let before = member.machine.view().v2_index();
+        member.apply(&Command::BumpRevision(BumpRevision { revisions: 1_000 })).unwrap();
+        let view = member.machine.view();
+        assert_eq!(view.v2_index(), before + skipped);
+        let waited = view.v2_next_event(&point, &mut (before + 5)).map_err(|error| error.code);
+        assert_eq!(waited, if skipped > 0 { Err(v2::ErrorCode::EventIndexCleared) } else { Ok(None) });
+        assert_eq!(view.v2_get(&point.path, false, u64::MAX).is_ok(), is_used);
+    }
 }
 
 #[test]

@@ -30,6 +30,7 @@ pub struct Recorded {
 enum Entry {
     Change { op: Option<OpId>, at: WallMs, request: Box<Guarded> },
     Alarm(AlarmChange),
+    Skip(u64),
 }
 
 pub(crate) fn recorded(
@@ -48,6 +49,7 @@ pub(crate) fn recorded(
             }
             Command::V2Guarded(guarded) => guarded,
             Command::Alarm(change) => return Some(Entry::Alarm(change)),
+            Command::BumpRevision(bump) => return Some(Entry::Skip(bump.revisions.unsigned_abs())),
             _ => return None,
         };
         let at = header.time.expect("its leader gave it a time");
@@ -67,6 +69,8 @@ struct Replay<'a> {
     /// For each index, the latest call time of all changes up to this index.
     called: BTreeMap<u64, u64>,
     alarms: Alarms,
+    /// Whether a request has reached the tree.
+    is_used: bool,
 }
 
 /// # Errors
@@ -79,6 +83,7 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
         events: BTreeMap::new(),
         called: BTreeMap::from([(recorded.fresh, 0)]),
         alarms: Alarms::default(),
+        is_used: false,
     };
     // All reads, ordered by the index in their response.
     let read = |(op, operation): (&OpId, &Operation)| match &operation.ended {
@@ -91,6 +96,11 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
     for entry in &recorded.log {
         match entry {
             Entry::Alarm(change) => replay.alarms.apply(*change),
+            Entry::Skip(indexes) if replay.is_used => {
+                replay.model.skip(*indexes);
+                replay.check_reads(&mut reads)?;
+            }
+            Entry::Skip(_) => {}
             Entry::Change { op, at, request } => {
                 let result = replay.apply_entry(*op, *at, request);
                 if let Some(op) = *op {
@@ -169,6 +179,7 @@ impl Replay<'_> {
                 Some(got) => Err(format!("is forbidden by an alarm, but returned {got}")),
             };
         }
+        self.is_used = true;
         let done = self.users.apply(&mut self.model, at.0, request);
         if let Some(operation) = operation {
             match ended {
