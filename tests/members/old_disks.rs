@@ -123,10 +123,15 @@ async fn a_fork_names_the_member_with_the_newer_data_and_the_revisions() -> Resu
     for member in &mut cluster.members {
         member.stop().await?;
     }
-    let [newest, other] = [0, 1].map(|at| cluster.members[at].data_dir.display().to_string());
+    let [newest, other, third] = [0, 1, 2].map(|at| cluster.members[at].data_dir.display().to_string());
     let compared =
         run_with_keys(&cluster.members[0], &["recover", &newest, &other]).expect_err("a person must choose");
     assert_contains(&compared.to_string(), &["have different writes", "--member"]);
+    let choose =
+        |name| run_with_keys(&cluster.members[0], &["recover", &newest, &other, &third, "--member", name]);
+    assert_contains(&choose("m1")?, &["Chosen survivor: m1", "The other side of the fork is m"]);
+    let refused = choose("m2").expect_err("the copies are a majority").to_string();
+    assert!(refused.contains("lacks writes of m1") && !refused.contains("without any loss"), "{refused}");
     continue_with(&mut cluster, 0).await
 }
 

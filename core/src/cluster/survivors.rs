@@ -87,6 +87,8 @@ pub struct Choice {
     pub objections: Vec<Objection>,
     /// Members whose data was not inspected. It may be newer.
     pub unseen: Vec<MemberId>,
+    /// Survivors on the other side of a fork. Their writes since then will be missing.
+    pub given_up: Vec<MemberId>,
     /// How many committed entries the chosen survivor certainly lacks.
     pub missing_entries: u64,
 }
@@ -101,6 +103,14 @@ pub enum Objection {
         list(.0)
     )]
     MajorityAlive(Vec<MemberId>),
+    /// As [`Self::MajorityAlive`], but the second members have other writes, which this majority lacks.
+    #[error(
+        "a majority of the members is alive ({}) and needs no recovery, but lacks writes of {}. To give those up, start \
+         only the majority, run `quorate alarm disarm` if it has the alarm CORRUPT, and replace the other members",
+        list(.0),
+        list(.1)
+    )]
+    ForkedMajorityAlive(Vec<MemberId>, Vec<MemberId>),
     /// This member of the lost cluster answers as a member of another one: it has continued alone already.
     #[error(
         "member {member} runs in cluster {cluster}: it has continued alone already. Add this member \
@@ -191,19 +201,19 @@ pub fn choose(
     let position = |member| survivors.iter().position(|survivor| survivor.member == member);
     // The operator has given up the other side of a fork, so it neither has better writes, nor counts for a majority.
     let side = wanted.and_then(position).map(|at| &survivors[at]);
-    let on_side =
-        survivors.iter().filter(|survivor| side.is_none_or(|side| side.check_unforked(survivor).is_ok()));
-    let survivors = &Vec::from_iter(on_side.cloned());
+    let is_on_side = |survivor: &&Survivor| side.is_none_or(|side| side.check_unforked(survivor).is_ok());
+    let (survivors, other_side): (Vec<&Survivor>, Vec<&Survivor>) = survivors.iter().partition(is_on_side);
+    let given_up: Vec<MemberId> = other_side.iter().map(|survivor| survivor.member).collect();
     let rank = |survivor: &Survivor| {
         let votes = survivor.members.is_voter(survivor.member);
         (!survivor.is_damaged, survivor.log_end, votes, Reverse(survivor.member))
     };
-    let best = survivors.iter().max_by_key(|survivor| rank(survivor)).ok_or(ChoiceError::Nobody)?;
+    let best = survivors.iter().copied().max_by_key(|survivor| rank(survivor)).ok_or(ChoiceError::Nobody)?;
     let chosen = wanted.unwrap_or(best.member);
     let position = position(chosen).ok_or(ChoiceError::Unknown(chosen))?;
     let chosen = side.unwrap_or(best);
 
-    let newest = survivors.iter().max_by_key(|survivor| survivor.log_end).unwrap_or(chosen);
+    let newest = survivors.iter().copied().max_by_key(|survivor| survivor.log_end).unwrap_or(chosen);
     let intact = survivors.iter().filter(|survivor| !survivor.is_damaged).map(|survivor| survivor.member);
     let answering =
         running.iter().filter(|(_, cluster)| **cluster == chosen.cluster).map(|(member, _)| *member);
@@ -216,7 +226,11 @@ pub fn choose(
         .collect();
     if reached(&newest.members, |member| usable.contains(&member)) {
         let voters = usable.iter().copied().filter(|member| newest.members.is_voter(*member));
-        objections.push(Objection::MajorityAlive(voters.collect()));
+        objections.push(if given_up.is_empty() {
+            Objection::MajorityAlive(voters.collect())
+        } else {
+            Objection::ForkedMajorityAlive(voters.collect(), given_up.clone())
+        });
     }
     if !best.is_damaged && best.log_end > chosen.log_end {
         objections.push(Objection::Older { better: best.member, end: best.log_end });
@@ -237,6 +251,7 @@ pub fn choose(
         position,
         objections,
         unseen: newest.members.members().into_iter().filter(is_unseen).collect(),
+        given_up,
         missing_entries: committed.0.saturating_sub(chosen.log_end.index.0),
     })
 }

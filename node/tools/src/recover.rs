@@ -78,7 +78,7 @@ pub enum Reason {
 impl Reason {
     const fn of(objection: &Objection) -> Self {
         match objection {
-            Objection::MajorityAlive(_) => Self::MajorityAlive,
+            Objection::MajorityAlive(_) | Objection::ForkedMajorityAlive(..) => Self::MajorityAlive,
             Objection::Continued { .. } => Self::SecondCluster,
             Objection::Older { .. } | Objection::Repairable(_) => Self::OlderLog,
             Objection::Damaged => Self::Damaged,

@@ -99,7 +99,8 @@ impl Survey {
         let chosen = &survivors[choice.position];
         let own_name = self.name_of(chosen.member);
         let log = &self.stopped(chosen.member).report.log;
-        let is_best = !choice.objections.iter().any(|reason| matches!(reason, Objection::Older { .. }));
+        let is_best = choice.given_up.is_empty()
+            && !choice.objections.iter().any(|reason| matches!(reason, Objection::Older { .. }));
         let title = if is_best { "Best survivor" } else { "Chosen survivor" };
         let LogId { index, term } = chosen.log_end;
         let mut text = format!("\n{title}: {own_name}. Its log ends at entry {index} of term {term}.");
@@ -109,7 +110,10 @@ impl Survey {
             let LogId { index, term } = other.log_end;
             let _ = write!(text, " The log of {name} ends at entry {index} of term {term}.");
         }
-        if survivors.len() > 1 {
+        if !choice.given_up.is_empty() {
+            let names: Vec<String> = choice.given_up.iter().map(|member| self.name_of(*member)).collect();
+            let _ = write!(text, "\nThe other side of the fork is {}: keep that data.", list(&names));
+        } else if survivors.len() > 1 {
             text += " The newest last term counts first, then the last entry.";
         }
         let _ = write!(text, "\nWrites that {own_name} has never received will be lost");
@@ -153,6 +157,8 @@ impl Survey {
         }
         if let Some(keys) = &options.encryption_key_file {
             let _ = write!(command, " --encryption-key-file {}", path(keys));
+        } else if chosen.report.is_encrypted {
+            command += " --encryption-key-file FILE";
         }
         if let Some(urls) = &options.initial_advertise_peer_urls {
             let _ = write!(command, " --initial-advertise-peer-urls {}", word(urls));

@@ -230,6 +230,10 @@ pub(super) fn forked(evidence: &Evidence<'_>) -> Option<Finding> {
     let members = evidence.those(|report| {
         matches!(report.symptoms.fork, Some(Fork::WentBack(_))) && !report.symptoms.is_superseded
     });
+    // The signs last for some seconds after an operator has chosen this side, and has disarmed its alarm.
+    if evidence.leader().is_some_and(|leader| members.contains(&leader)) {
+        return None;
+    }
     let cause = format!(
         "{} went back to an old disk, and {} other writes since.",
         evidence.list(&members),

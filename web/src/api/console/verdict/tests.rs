@@ -11,6 +11,7 @@ use crate::{
 };
 use quorate_core::{
     command::{Alarm, AlarmKind},
+    history::Fork,
     types::{MemberId, entry::Configuration},
 };
 
@@ -200,6 +201,15 @@ fn slow_disks_are_not_blamed_on_links_or_clients() {
     slow(&[3]).slow_pings(3, 2).finds(Level::Warning, &[Kind::SlowDisk, Kind::SlowLink], "m3");
     let hung = busy().with(&[1, 3], |report| report.symptoms.stalled_ms = 8_000);
     hung.finds(Level::Critical, &[Kind::SlowDisk], "hangs for at least 8 s");
+}
+
+#[test]
+fn a_fork_is_no_reason_to_replace_the_side_that_leads() {
+    let forked =
+        |members| busy().with(members, |report| report.symptoms.fork = Some(Fork::WentBack(MemberId(1))));
+    forked(&[3]).finds(Level::Warning, &[Kind::Diverged], "m3 went back to an old disk");
+    forked(&[2]).finds(Level::Healthy, &[], "m2 is the leader");
+    forked(&[2, 3]).finds(Level::Healthy, &[], "m2 is the leader");
 }
 
 #[test]
