@@ -3,7 +3,7 @@
 name: quorate
 
 x-member: &member
-  image: quorate:0.1.0-rc.1
+  image: quorate:0.1.0-rc.2
   restart: on-failure
   stop_grace_period: 10s
   healthcheck:

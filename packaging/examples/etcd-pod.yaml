@@ -15,7 +15,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: etcd
-      image: localhost/quorate/0.1.0-rc.1/etcd:3.7.5-0
+      image: localhost/quorate/0.1.0-rc.2/etcd:3.7.5-0
       command:
         - etcd
         - --advertise-client-urls=https://10.0.0.1:2379

@@ -6,5 +6,5 @@ apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 etcd:
   local:
-    imageRepository: localhost/quorate/0.1.0-rc.1
+    imageRepository: localhost/quorate/0.1.0-rc.2
     imageTag: 3.7.5-0
