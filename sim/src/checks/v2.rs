@@ -71,6 +71,8 @@ struct Replay<'a> {
     alarms: Alarms,
     /// Whether a request has reached the tree.
     is_used: bool,
+    /// The index after each skip, which ends the history.
+    skipped_to: BTreeSet<u64>,
 }
 
 /// # Errors
@@ -84,6 +86,7 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
         called: BTreeMap::from([(recorded.fresh, 0)]),
         alarms: Alarms::default(),
         is_used: false,
+        skipped_to: BTreeSet::new(),
     };
     // All reads, ordered by the index in their response.
     let read = |(op, operation): (&OpId, &Operation)| match &operation.ended {
@@ -98,6 +101,7 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
             Entry::Alarm(change) => replay.alarms.apply(*change),
             Entry::Skip(indexes) if replay.is_used => {
                 replay.model.skip(*indexes);
+                replay.skipped_to.insert(replay.model.index());
                 replay.check_reads(&mut reads)?;
             }
             Entry::Skip(_) => {}
@@ -248,6 +252,7 @@ impl Replay<'_> {
                 words::or_none(expected.map(v2_words::event))
             )),
             Err(error) if error.index >= from + knob!(HISTORY_EVENTS, 8) => Ok(()),
+            Err(error) if self.skipped_to.range(from..).next().is_some_and(|to| *to <= error.index) => Ok(()),
             Err(error) => Err(format!("waited from {from} and got {error}, although the history is kept")),
         }
     }
