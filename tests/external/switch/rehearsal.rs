@@ -5,6 +5,7 @@ use harness::{
     authority::Authority,
     files,
     namespace::Namespace,
+    network::{self, Network},
     prelude::*,
     secured::{prepare_peers, show_to_peers, start_with_tls, use_https_for_peers},
 };
@@ -73,6 +74,40 @@ async fn set_ups_that_need_a_flag_are_found() -> Result<()> {
     start_with_tls(&mut cluster, &authority).await?;
     assert_contains(&problems(&cluster.members[0], &[]), &["--peer-skip-client-san-verification"]);
     assert_contains(&problems(&cluster.members[1], &[]), &["--trusted-ca-file is not set"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_open_peer_port_beside_client_certificates_is_found_and_prevents_the_import() -> Result<()> {
+    const OPT_IN: &str = "--peers-without-certificates";
+    // Building the programs may need the network.
+    let (_, quorate) = (Server::Etcd.binary()?, programs::quorate()?);
+    network::isolate()?;
+    let network = Network::new(2)?;
+    let authority = Authority::new()?;
+    let trust = format!("--trusted-ca-file={}", authority.ca());
+    let mut cluster = Cluster::prepare_at(Server::Etcd, network.sites(), &["--client-cert-auth", &trust])?;
+    for member in &mut cluster.members {
+        member.arguments.extend(authority.issue("member")?.flags("cert-file", "key-file"));
+        for flag in ["--listen-client-urls", "--advertise-client-urls"] {
+            member.set(flag, &format!("https://{}", member.client));
+        }
+        member.spawn()?;
+    }
+    let member = &mut cluster.members[0];
+    member.wait_logged(&["serving client traffic securely"]).await?;
+    // As at the first member of a cluster that has grown, only the data names the other member.
+    member.set("--initial-cluster", &format!("{}={}", member.name, member.peer_url()));
+    let mut check = Command::new(&quorate);
+    check.args(["migrate", "--check", "--"]).args(&member.arguments);
+    let found = programs::output(&mut check).expect_err("the switch would fail").to_string();
+    assert_contains(&found, &["the other members could not connect", OPT_IN]);
+    cluster.kill_all()?;
+    let member = &mut cluster.members[0];
+    let before = files::fingerprint(&member.data_dir)?;
+    member.binary = quorate;
+    member.start_failing(&["cannot import", "nothing was changed", OPT_IN]).await?;
+    assert_eq!(files::fingerprint(&member.data_dir)?, before);
     Ok(())
 }
 
