@@ -40,6 +40,7 @@ pub(crate) use node::NODE_BYTES;
 pub use node::Node;
 pub use path::{DEPTH_MAX, NodePath, PATH_BYTES_MAX};
 pub use request::{Change, Compare, Condition, Delete, EXPIRED_MAX, Request, Write};
+pub use rows::is_node_row;
 pub(crate) use rows::stored as stored_rows;
 pub use space::Listing;
 pub(crate) use space::{Space, SpaceWriter};

@@ -191,6 +191,10 @@ impl Recovered {
         // Clients may have seen revisions that only the lost members had. Without the bump, new writes reuse
         // these revisions, and a client that resumes its watch misses them.
         if bump_revision > 0 {
+            // A bump raises the index of v2 only in a log with a chain, which one of 0.1.0-rc.1 lacks.
+            if self.planner.chain_record().is_none() {
+                self.push(Payload::Begin(lineage.id.0));
+            }
             self.push_command(&Command::BumpRevision(BumpRevision { revisions: bump_revision }));
         }
         let configuration = Configuration {

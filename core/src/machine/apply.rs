@@ -462,7 +462,7 @@ impl<R: StateReader> Applier<R> {
         // 0.1.0-rc.1 may have applied an entry without a chain at another member, and it has kept the index.
         if self.chain != Chain::default() {
             let mut batch = WriteBatch::default();
-            self.v2.skip(bump.revisions.unsigned_abs(), &mut batch);
+            self.v2.skip(bump.revisions.unsigned_abs(), v2_fresh_index(self.founders), &mut batch);
             self.absorb_small(batch);
         }
         self.bump_revision(bump)

@@ -46,6 +46,12 @@ pub(super) fn delete_node(key: &[u8], batch: &mut WriteBatch) {
     rows::delete(node_key(key), batch);
 }
 
+/// Whether a stored row has a node: a key, a directory, a user or a role.
+#[must_use]
+pub fn is_node_row(key: &[u8]) -> bool {
+    key.starts_with(NODE)
+}
+
 /// The keys of the nodes that a batch puts or deletes.
 pub(super) fn node_keys(batch: &WriteBatch) -> impl Iterator<Item = &[u8]> {
     batch

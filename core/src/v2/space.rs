@@ -274,11 +274,9 @@ impl SpaceWriter {
     }
 
     /// Leaves out indexes that clients may have seen from lost members, and drops the events. So no fencing token
-    /// repeats, and a client that waits for an earlier index learns of the gap. A tree that was never used stays so.
-    pub(crate) fn skip(&mut self, indexes: u64, batch: &mut WriteBatch) {
-        if self.space.index == 0 {
-            return;
-        }
+    /// repeats, and a client that waits for an earlier index learns of the gap.
+    pub(crate) fn skip(&mut self, indexes: u64, fresh: u64, batch: &mut WriteBatch) {
+        self.space.index = self.space.index(fresh);
         let events = core::mem::take(&mut self.space.history);
         events.range::<u64>(None, None).for_each(|(index, _)| rows::delete_event(*index, batch));
         self.space.index += indexes;

@@ -252,7 +252,7 @@ impl Planner {
         }
     }
 
-    fn chain_record(&self) -> Option<Record> {
+    pub(super) fn chain_record(&self) -> Option<Record> {
         Some(self.log.chain()).filter(|chain| *chain != Chain::default()).map(Record::Chain)
     }
 

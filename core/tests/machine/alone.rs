@@ -54,6 +54,7 @@ fn all_others_count_as_removed_even_if_there_was_no_leader() {
     assert_eq!(view.configuration().members(), [MemberId(1)]);
     assert_eq!(*view.removed(), [MemberId(2), MemberId(3)].into());
     assert_eq!((view.revision(), view.compact_revision()), (Revision(1 + BUMP), Revision(1 + BUMP)));
+    assert!(view.v2_index() > BUMP.unsigned_abs(), "the index of v2 jumps, although the log had no chain");
     assert_eq!(
         continue_alone(&mut log, &state, None, 0, NewLineage::default()),
         Ok(false),

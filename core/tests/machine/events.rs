@@ -57,7 +57,7 @@ fn watches_receive_events_after_a_raised_revision() {
 
 #[test]
 fn a_bump_skips_v2_indexes_and_ends_their_history_unless_the_first_candidate_may_have_applied_it() {
-    for (is_chained, is_used, skipped) in [(true, true, 1_000), (true, false, 0), (false, true, 0)] {
+    for (is_chained, is_used, skipped) in [(true, true, 1_000), (true, false, 1_000), (false, true, 0)] {
         let mut member = Member::new(100);
         if is_chained {
             member.apply_payload(Payload::Begin(1));

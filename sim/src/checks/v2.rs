@@ -69,8 +69,6 @@ struct Replay<'a> {
     /// For each index, the latest call time of all changes up to this index.
     called: BTreeMap<u64, u64>,
     alarms: Alarms,
-    /// Whether a request has reached the tree.
-    is_used: bool,
     /// The index after each skip, which ends the history.
     skipped_to: BTreeSet<u64>,
 }
@@ -85,7 +83,6 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
         events: BTreeMap::new(),
         called: BTreeMap::from([(recorded.fresh, 0)]),
         alarms: Alarms::default(),
-        is_used: false,
         skipped_to: BTreeSet::new(),
     };
     // All reads, ordered by the index in their response.
@@ -99,12 +96,11 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
     for entry in &recorded.log {
         match entry {
             Entry::Alarm(change) => replay.alarms.apply(*change),
-            Entry::Skip(indexes) if replay.is_used => {
+            Entry::Skip(indexes) => {
                 replay.model.skip(*indexes);
                 replay.skipped_to.insert(replay.model.index());
                 replay.check_reads(&mut reads)?;
             }
-            Entry::Skip(_) => {}
             Entry::Change { op, at, request } => {
                 let result = replay.apply_entry(*op, *at, request);
                 if let Some(op) = *op {
@@ -183,7 +179,6 @@ impl Replay<'_> {
                 Some(got) => Err(format!("is forbidden by an alarm, but returned {got}")),
             };
         }
-        self.is_used = true;
         let done = self.users.apply(&mut self.model, at.0, request);
         if let Some(operation) = operation {
             match ended {

@@ -27,6 +27,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use quorate_config::Config;
 #[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
 use quorate_core::types::RequestId;
+use quorate_core::v2::is_node_row;
 use quorate_core::{
     command::{Command, ImportStep, encode_for},
     consensus::{Entry, Payload},
@@ -131,7 +132,7 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted> {
             "the v2 store has {nodes} keys, directories, users and roles, which are imported too"
         ));
     }
-    if replay.v2.is_none() && !state.v2_rows.is_empty() {
+    if replay.v2.is_none() && state.v2_rows.keys().any(|key| is_node_row(key)) {
         notes.push(
             "the data has the v2 keys of an earlier snapshot of Quorate, which are imported too".into(),
         );
