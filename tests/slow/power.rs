@@ -20,7 +20,7 @@ use rand_core::{RngCore, SeedableRng};
 use std::{fs, os::unix::process::ExitStatusExt, path::PathBuf};
 use supply::PowerSupply;
 use tokio::time::sleep;
-use undo::{CURRENT, Losses, close_notes, create_notes, cut_power};
+use undo::{CURRENT, Losses, close_notes, create_notes, cut_power, forget_syncs};
 
 /// A small memory budget, so that tables are written and cleaned continuously.
 const FLAGS: [&str; 3] = [WHOLE_LOG, "--snapshot-count=1000", SMALL_MEMORY];
@@ -57,6 +57,32 @@ fn a_cut_before_the_first_instruction_of_a_member_changes_nothing() -> Result<()
         assert_eq!(fs::read(disk.join("file"))?, b"synced");
     }
     Ok(())
+}
+
+/// A kill may come between any rename and the sync of its directory.
+#[tokio::test]
+async fn a_start_syncs_the_names_that_a_killed_member_has_left_unsynced() -> Result<()> {
+    let (mut cluster, supply) = (Cluster::prepare(Server::Quorate, 1, &[])?, PowerSupply::new()?);
+    let member = &mut cluster.members[0];
+    attach(member, &supply)?;
+    let ([disk, undo], state) = (folders(member), member.data_dir.join("member/state"));
+    member.start().await?;
+    recording::kill(member, &supply).await?;
+    ensure!(close_notes(&undo)?, "the notes cannot be continued after a directory was removed");
+    let keyspaces =
+        fs::read_dir(state.join("keyspaces"))?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    let above = [state.join("keyspaces"), state.clone(), member.data_dir.join("member")];
+    forget_syncs(&undo, &[&keyspaces[..], &above].concat())?;
+
+    member.start().await?;
+    recording::kill(member, &supply).await?;
+    // The first number decides how much survives the cut.
+    let mut randoms = (0..).map(ChaCha8Rng::seed_from_u64);
+    let mut nothing_survives =
+        randoms.find(|random| random.clone().next_u64().is_multiple_of(5)).expect("a seed");
+    cut_power(&disk, &undo, &mut nothing_survives)?;
+    assert!(!keyspaces.is_empty() && keyspaces.iter().all(|keyspace| keyspace.join(CURRENT).exists()));
+    member.check_data()
 }
 
 /// Shows that the other tests can fail.
@@ -142,12 +168,7 @@ impl Rack {
         }
         let supply = PowerSupply::new()?;
         for member in &mut cluster.members {
-            member.data_dir.push("data");
-            member.set("--data-dir", &member.data_dir.display().to_string());
-            let [disk, undo] = folders(member);
-            fs::create_dir(&disk)?;
-            create_notes(&undo)?;
-            member.environment = supply.environment(&disk, &undo);
+            attach(member, &supply)?;
         }
         // The values are large enough to be compressed, and to give the cleaner work.
         let history = History::record(
@@ -221,6 +242,17 @@ impl Rack {
         self.history.progress(sized(100, 500)).await?;
         self.history.check(&mut self.cluster).await.map(drop)
     }
+}
+
+/// Puts a member without data on a simulated disk of its own.
+fn attach(member: &mut Member, supply: &PowerSupply) -> Result<()> {
+    member.data_dir.push("data");
+    member.set("--data-dir", &member.data_dir.display().to_string());
+    let [disk, undo] = folders(member);
+    fs::create_dir(&disk)?;
+    create_notes(&undo)?;
+    member.environment = supply.environment(&disk, &undo);
+    Ok(())
 }
 
 /// The simulated disk of a member, and the folder of the notes about its unsynced changes.

@@ -153,6 +153,17 @@ fn sync_name(path: &Path) -> Result<(), StateError> {
     durable::sync_name(path).map_err(failed("sync the directory of", path))
 }
 
+/// Makes the names in an existing store durable. A killed process may have left one unsynced, such as that of its
+/// newest list of tables. The next sync mark covers all that this start finds, and fjall deletes the earlier list.
+/// fjall syncs the name of a table before any list has it.
+fn sync_names(store: &Path) -> io::Result<()> {
+    let keyspaces = store.join("keyspaces");
+    let each = (0..=KEYSPACES.len()).map(|number| keyspaces.join(number.to_string()));
+    let others =
+        [durable::parent(store).to_owned(), store.to_owned(), store.join("version"), keyspaces.clone()];
+    durable::sync_together(&Vec::from_iter(each.chain(others).filter(|name| name.exists())))
+}
+
 /// The keyspaces, in the order of their creation.
 struct Keyspaces {
     meta: Keyspace,
@@ -396,11 +407,8 @@ impl StateStore {
         }
         if found.as_deref() == Some(FORMAT) {
             create_lock_file(path)?;
-            if marks.mark().number == 0 {
-                // The file of the mark is new, or the process that created the store has ended before its syncs.
-                let names = [path.to_owned(), path.join("keyspaces"), path.join("version")];
-                let names: Vec<_> = names.into_iter().filter(|name| name.exists()).collect();
-                durable::sync_together(&names).map_err(failed("sync", path))?;
+            if workers != NO_WORKERS {
+                sync_names(path).map_err(failed("sync", path))?;
             }
             let checked_bytes =
                 if is_suspect || workers == NO_WORKERS { u64::MAX } else { CHECKED_AT_START_BYTES };

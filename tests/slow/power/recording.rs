@@ -159,7 +159,7 @@ async fn join(cluster: &mut Cluster, joiner: usize) -> Result<()> {
 }
 
 /// Ends a member between two file changes. Its unsynced changes stay unsynced.
-async fn kill(member: &mut Member, supply: &PowerSupply) -> Result<()> {
+pub async fn kill(member: &mut Member, supply: &PowerSupply) -> Result<()> {
     supply.cut()?;
     // An idle member changes no file until it stops.
     member.stop().await?;

@@ -402,6 +402,18 @@ pub fn close_notes(undo: &Path) -> io::Result<bool> {
     }))
 }
 
+/// Makes all recorded syncs of these files or directories void, as if their process had been killed before each.
+///
+/// # Errors
+/// Errors of the file system.
+pub fn forget_syncs(undo: &Path, paths: &[PathBuf]) -> io::Result<()> {
+    let inodes = paths.iter().map(|path| Ok(fs::metadata(path)?.ino())).collect::<io::Result<Vec<_>>>()?;
+    let (bytes, file) = (fs::read(undo.join(NOTES))?, File::options().write(true).open(undo.join(NOTES))?);
+    let is_void = |note: &&Note| matches!(note.kind, Kind::Sync { .. }) && inodes.contains(&note.inode);
+    // The inode is the second word, and no file has the number 0.
+    read_notes(&bytes).iter().filter(is_void).try_for_each(|note| file.write_all_at(&[0; 8], note.place + 8))
+}
+
 /// Cuts the power of a disk after its process has ended. Afterwards the notes are empty and all remaining data
 /// on the disk is durable.
 ///
