@@ -76,13 +76,37 @@ async fn a_start_syncs_the_names_that_a_killed_member_has_left_unsynced() -> Res
 
     member.start().await?;
     recording::kill(member, &supply).await?;
-    // The first number decides how much survives the cut.
-    let mut randoms = (0..).map(ChaCha8Rng::seed_from_u64);
-    let mut nothing_survives =
-        randoms.find(|random| random.clone().next_u64().is_multiple_of(5)).expect("a seed");
-    cut_power(&disk, &undo, &mut nothing_survives)?;
+    cut_power(&disk, &undo, &mut nothing_survives())?;
     assert!(!keyspaces.is_empty() && keyspaces.iter().all(|keyspace| keyspace.join(CURRENT).exists()));
     member.check_data()
+}
+
+/// The first syncs are those of the names of the data directory and of `member`.
+#[tokio::test]
+async fn a_second_start_syncs_the_directories_of_an_interrupted_first_one() -> Result<()> {
+    for failed_sync in 1..=2 {
+        let (mut cluster, supply) = (Cluster::prepare(Server::Quorate, 1, &[])?, PowerSupply::new()?);
+        let member = &mut cluster.members[0];
+        attach(member, &supply)?;
+        let [disk, undo] = folders(member);
+        supply.fail_at(failed_sync)?;
+        member.start_failing(&["cannot sync"]).await?;
+        supply.reset()?;
+        ensure!(close_notes(&undo)?, "the notes cannot be continued after a directory was removed");
+        member.start().await?;
+        member.client.set("k", "v").await?;
+        recording::kill(member, &supply).await?;
+        cut_power(&disk, &undo, &mut nothing_survives())?;
+        member.start().await?;
+        assert_eq!(member.client.reconnected().value("k").await?, "v", "sync {failed_sync}");
+    }
+    Ok(())
+}
+
+/// The first number decides how much survives a cut.
+fn nothing_survives() -> ChaCha8Rng {
+    let mut randoms = (0..).map(ChaCha8Rng::seed_from_u64);
+    randoms.find(|random| random.clone().next_u64().is_multiple_of(5)).expect("a seed")
 }
 
 /// Shows that the other tests can fail.

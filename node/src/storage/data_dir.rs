@@ -25,7 +25,7 @@ use std::{
     collections::BTreeSet,
     fs,
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -82,6 +82,7 @@ impl DataDir {
             Self { root: root.into(), wal, data_key: None, _locks: [Some(lock), wal_lock], copy: None };
         let states = opened.states();
         if states.numbers().map_err(failed("read", root))?.is_empty() {
+            sync_ancestors(root).map_err(failed("sync the directories above", root))?;
             make_with(&states.path(StateNumber(0)), &mut sync_later)?;
         }
         for parent in parents {
@@ -198,6 +199,16 @@ impl DataDir {
             states.numbers().and_then(|numbers| numbers.into_iter().map(holds_files).collect());
         found.map(|found| found.contains(&true)).map_err(failed("read", &self.root))
     }
+}
+
+/// Syncs a directory and those above it. An earlier first start may have ended between the creation of one and the sync
+/// of its name. It cannot have created any on another file system, or in a directory that it may not open.
+fn sync_ancestors(root: &Path) -> io::Result<()> {
+    let (root, device) = (root.canonicalize()?, root.metadata()?.dev());
+    let is_own = |path: &&Path| {
+        fs::File::open(path).and_then(|open| open.metadata()).is_ok_and(|of| of.dev() == device)
+    };
+    durable::sync_together(&Vec::from_iter(root.ancestors().take_while(is_own).map(Path::to_owned)))
 }
 
 fn make(path: &Path) -> Result<()> {
