@@ -91,6 +91,33 @@ async fn wiping_disks_with_tls_and_users_keeps_the_history_linearizable() -> Res
     history.check(&mut cluster).await.map(drop)
 }
 
+/// With `--auto-join` from the start, a founder is late only in a race.
+#[tokio::test]
+async fn a_late_founder_leaves_a_new_cluster_without_a_warning_and_with_all_features() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Quorate, 3, &FLAGS[1..])?;
+    cluster.members[..2].iter_mut().try_for_each(Member::spawn)?;
+    for member in &cluster.members[..2] {
+        member.wait_ready().await?;
+    }
+    cluster.members.iter_mut().for_each(|member| member.arguments.push(FLAGS[0].into()));
+    for member in &mut cluster.members[..2] {
+        member.restart().await?;
+    }
+    cluster.members[2].start().await?;
+    wait_whole(&cluster).await?;
+    let endpoint = cluster.members[0].client.address.clone();
+    let status = || {
+        programs::run_quorate(&["status", "--endpoints", &endpoint]).unwrap_or_else(|error| error.to_string())
+    };
+    let is_final = |text: &String| text.contains("MEMBER") && !text.contains("upgrade");
+    let text = eventually("no upgrade is open", async || Ok(Some(status()).filter(is_final))).await?;
+    assert!(!text.contains("replaced itself"), "{text}");
+
+    wipe(&mut cluster.members[2])?;
+    cluster.members[2].start().await?;
+    eventually("a lost disk is reported", async || Ok(status().contains("replaced itself"))).await
+}
+
 #[tokio::test]
 async fn a_damaged_member_is_replaced_once_despite_crashes() -> Result<()> {
     let authority = Authority::new()?;

@@ -145,9 +145,6 @@ impl ServerContext {
     /// For the host: records a change that the member `name` has asked for by itself (`--auto-join`). `from` is the
     /// address of its request.
     pub fn note_join(&self, change: &MembershipChange, name: &str, from: Option<std::net::SocketAddr>) {
-        if matches!(change, MembershipChange::Join { replaced: Some(_), .. }) {
-            self.observations().note_replacement(name);
-        }
         if let Some(audit) = self.audit() {
             audit.write_join(change, name, from);
         }

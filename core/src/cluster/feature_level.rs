@@ -64,7 +64,7 @@ pub struct FeatureLevels {
     cluster: FeatureLevel,
     /// Only members that support more than the first level.
     announced: BTreeMap<MemberId, FeatureLevel>,
-    /// Whether a member has announced a level after a restart, when it may have changed its release.
+    /// Whether a member has announced a level after a restart, when it may have changed its release, or has left.
     is_upgrade: bool,
 }
 
@@ -104,12 +104,15 @@ impl FeatureLevels {
         }
     }
 
+    /// A cluster that a member has left is not new: new members may have replaced all of an older release.
+    pub(crate) const fn note_departure(&mut self) {
+        self.is_upgrade = true;
+    }
+
     /// Forgets members that have left. Raises the level of a new cluster to the lowest level of its members.
-    ///
-    /// A cluster that has removed a member is not new: new members may have replaced all of an older release.
-    pub(crate) fn update(&mut self, members: &BTreeSet<MemberId>, has_removed: bool) {
+    pub(crate) fn update(&mut self, members: &BTreeSet<MemberId>) {
         self.announced.retain(|member, _| members.contains(member));
-        if !self.is_upgrade && !has_removed {
+        if !self.is_upgrade {
             self.cluster = self.cluster.max(self.lowest(members));
         }
     }
@@ -159,7 +162,7 @@ mod tests {
         for (member, newest, expected) in [(1, 3, 1), (2, 2, 1), (2, 1, 1), (3, 3, 1), (2, 2, 2), (2, 3, 3)] {
             let before = levels.cluster();
             announce(&mut levels, member, newest, false);
-            levels.update(&all, false);
+            levels.update(&all);
             assert_eq!((levels.cluster(), levels.pending()), (before, Some(FeatureLevel(3))));
             [2, 3, 2].into_iter().for_each(|level| levels.finalize(FeatureLevel(level), &all));
             assert_eq!(levels.cluster(), FeatureLevel(expected), "after member {member} announced {newest}");
@@ -173,10 +176,10 @@ mod tests {
         let mut levels = FeatureLevels::default();
         for (member, expected) in [(1, 1), (2, 2)] {
             announce(&mut levels, member, 2, true);
-            levels.update(&members(&[1, 2]), false);
+            levels.update(&members(&[1, 2]));
             assert_eq!(levels.cluster(), FeatureLevel(expected));
         }
-        levels.update(&members(&[1, 2, 3]), false);
+        levels.update(&members(&[1, 2, 3]));
         assert_eq!(levels.cluster(), FeatureLevel(2));
     }
 
@@ -184,8 +187,9 @@ mod tests {
     fn replacing_the_last_old_member_does_not_finalize() {
         let mut levels = FeatureLevels::default();
         announce(&mut levels, 2, 2, true);
-        levels.update(&members(&[1, 2]), false);
-        levels.update(&members(&[2]), true);
+        levels.update(&members(&[1, 2]));
+        levels.note_departure();
+        levels.update(&members(&[2]));
         assert_eq!(levels.cluster(), FeatureLevel(1));
         levels.finalize(FeatureLevel(2), &members(&[2]));
         assert_eq!(levels.cluster(), FeatureLevel(2));

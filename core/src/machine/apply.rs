@@ -560,7 +560,7 @@ impl<R: StateReader> Applier<R> {
         let before = self.levels.clone();
         let members = configuration.members().into_iter().collect();
         change(&mut self.levels, &members);
-        self.levels.update(&members, !self.removed.is_empty());
+        self.levels.update(&members);
         if self.levels != before {
             self.write_small(|state, batch| tables::LEVELS.write(&state.levels, batch));
         }
@@ -602,6 +602,8 @@ impl<R: StateReader> Applier<R> {
     }
 
     fn apply_configuration(&mut self, at: LogId, configuration: &Configuration) {
+        // 0.1.0-rc.1 has stored no departure. Its members restart with a later release, which has the same effect.
+        let has_departure = self.chain != Chain::default() && self.has_departure(configuration);
         // Each bootstrap entry adds one founder, but the state has known all founders from the start. So a
         // founder that such an entry lacks has not been removed.
         if at.term <= BOOTSTRAP_TERM {
@@ -628,7 +630,20 @@ impl<R: StateReader> Applier<R> {
         }
         self.write_small(|_, batch| tables::CONFIGURATION.write(configuration, batch));
         self.configuration = Some(Arc::new(configuration.clone()));
-        self.change_levels(|_, _| ());
+        self.change_levels(|levels, _| {
+            if has_departure {
+                levels.note_departure();
+            }
+        });
+    }
+
+    /// Whether a member leaves. One that never started and gets a new id at the same address is only a late founder.
+    fn has_departure(&self, next: &Configuration) -> bool {
+        let mut members = self.configuration.iter().flat_map(|before| &before.peer_urls);
+        members.any(|(id, urls)| {
+            let is_late = !self.attributes.contains_key(id) && next.peer_urls.values().any(|new| new == urls);
+            !next.contains(*id) && !is_late
+        })
     }
 
     fn note_removed(&mut self, configuration: &Configuration) {

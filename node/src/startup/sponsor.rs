@@ -14,7 +14,7 @@ use quorate_core::{
         auto_join::{Application, JoinReply, Plan, Replacements, sponsor},
         joining::CONFIRM_TIMEOUT,
     },
-    types::{LineageId, Term, timeline::Timeline},
+    types::{LineageId, Term, entry::MembershipChange, timeline::Timeline},
 };
 use quorate_web::{
     ServerContext,
@@ -115,8 +115,14 @@ impl Sponsor {
             Ok(change) => change,
             Err(reply) => return Ok(reply),
         };
+        // A founder that misses the first election takes a new id, too, but it has lost no data.
+        let has_lost_data =
+            matches!(change, MembershipChange::Join { replaced: Some(old), .. } if roster().has_started(old));
         let outcome = self.backend.reconfigure(change.clone(), context()).await;
         if outcome.is_ok() {
+            if has_lost_data {
+                self.server.observations().note_replacement(&application.name);
+            }
             self.server.note_join(&change, &application.name, Some(from));
             tracing::info!(target: "quorate", name = application.name, %change, "accepted a new member (--auto-join)");
         }

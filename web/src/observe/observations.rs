@@ -281,7 +281,8 @@ impl Observations {
         self.recent().backup = Some(backup);
     }
 
-    pub(crate) fn note_replacement(&self, name: &str) {
+    /// For the host: the member `name` has lost its data, and has taken a new id.
+    pub fn note_replacement(&self, name: &str) {
         self.recent().replaced = Some((now_ms(), name.to_owned()));
     }
 
