@@ -13,7 +13,8 @@ import { LIMIT_MS, settings } from './members.js';
 const SCREENS = { desktop: { width: 1360, height: 800 }, phone: { width: 380, height: 760 } };
 /** A zone where it is about noon now. At midnight, the console would add a date to the times that it shows. */
 const HOURS_PAST_NOON = new Date().getUTCHours() - 12;
-const timezoneId = `Etc/GMT${HOURS_PAST_NOON < 0 ? '' : '+'}${HOURS_PAST_NOON}`;
+/** Firefox rejects `Etc/GMT+0`. */
+const timezoneId = HOURS_PAST_NOON ? `Etc/GMT${HOURS_PAST_NOON < 0 ? '' : '+'}${HOURS_PAST_NOON}` : 'UTC';
 
 const find = (...names) =>
   execFileSync('sh', ['-c', names.map((name) => `command -v ${name}`).join(' || ')])
