@@ -661,6 +661,10 @@ impl Consensus {
             if envelope.message == (RaftMessage::Vote { granted: true }).into() {
                 self.shared.on_vote_sent();
             }
+            // A voter that has connected during this write has missed the earlier receipts.
+            if matches!(envelope.message, Message::Raft(RaftMessage::RequestVote { .. })) {
+                self.shared.send_receipt(envelope.to, out);
+            }
             out.push(ConsensusEffect::Send(envelope));
         }
         if self.shared.durability.on_durable(self.shared.now, number) {

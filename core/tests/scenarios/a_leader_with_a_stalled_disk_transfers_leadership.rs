@@ -40,12 +40,16 @@ fn a_leader_with_a_stalled_disk_transfers_leadership() {
     273ms n2 → n1 Receipt@3 2/4
     273ms n2 → n3 Receipt@3 2/6
     275ms n2 durable 8
+            n2 → n1 Receipt@3 2/4
             n2 → n1 RequestVote@3 end=2/6 transfer
+            n2 → n3 Receipt@3 2/6
             n2 → n3 RequestVote@3 end=2/6 transfer
+    276ms n2 → n1 Receipt@3 2/4
     276ms n2 → n1 RequestVote@3 end=2/6 transfer
             n1 → n2 Receipt@2 2/6
             became follower@3
             write 6
+    276ms n2 → n3 Receipt@3 2/6
     276ms n2 → n3 RequestVote@3 end=2/6 transfer
             n3 → n2 Receipt@2 2/6
             became follower@3

@@ -77,7 +77,9 @@ fn a_removed_leader_transfers_leadership() {
               write 6
       181ms n3 → n2 Receipt@3 2/4
       183ms n3 durable 6
+              n3 → n2 Receipt@3 2/4
               n3 → n2 RequestVote@3 end=2/5 transfer
+      184ms n3 → n2 Receipt@3 2/4
       184ms n3 → n2 RequestVote@3 end=2/5 transfer
               n2 → n3 Receipt@2 2/4
               became follower@3

@@ -30,6 +30,27 @@ fn a_member_that_lags_is_a_witness_even_after_its_restart() {
     assert_eq!([2, 3].map(|id| world.term(id)), [2, 2], "no election may begin without the write");
 }
 
+/// After a vote of the copy, the others would reject the newest directory of that member, too.
+#[test]
+fn an_old_copy_that_connects_during_a_campaign_gets_its_receipt_before_it_votes() {
+    let mut world = World::new(3);
+    world.elect(1);
+    let copy = world.copy_log(1);
+    world.propose(1);
+    world.run(3 * HEARTBEAT);
+    world.crash(1);
+    world.stall_disk(2);
+    world.run(ELECTION_TIMEOUT + 2 * HEARTBEAT);
+    assert_eq!([2, 3].map(|id| world.term(id)), [3, 2], "member 2 waits for the sync of its own vote");
+    world.roll_back(1, copy);
+    world.settle();
+    world.clear();
+    world.resume_disk(2);
+    world.settle();
+    let first = world.effects.iter().find(|(of, _)| *of == 1).map(|(_, effect)| effect);
+    assert!(matches!(first, Some(ConsensusEffect::LostEntries(_))), "{}", world.trace());
+}
+
 #[test]
 fn a_sole_voter_that_has_forked_ignores_the_real_leader() {
     let mut world = World::new(1);
