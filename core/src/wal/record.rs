@@ -35,6 +35,8 @@ pub(super) const SECTOR: usize = 512;
 const BLOCK: usize = 4 << 10;
 /// The offset of the first record in a segment. The bytes before it are the two copies of the preamble.
 pub const RECORDS_START: usize = BLOCK + SECTOR;
+/// The part of a file that [`is_blank`] needs. Zeros of this length hide the records after them, as a missing file would.
+pub const FRONT_BYTES: usize = 2 << 20;
 pub(super) const HEADER: usize = 48;
 // The offsets of the fields in a header. Its own checksum is at offset 0, and covers all of them.
 const BODY_CHECKSUM_AT: usize = 4;
@@ -149,11 +151,12 @@ pub(super) fn read_preamble(segment: SegmentId, bytes: &[u8]) -> Preamble {
     }
 }
 
-/// Whether a file has no preamble of this segment, as a spare file. `front` is the beginning of the file, up
-/// to [`RECORDS_START`].
+/// Whether a file begins like a spare one: with zeros, or with the preamble of another segment. `front` is the
+/// beginning of the file, up to [`FRONT_BYTES`].
 #[must_use]
 pub fn is_blank(segment: SegmentId, front: &[u8]) -> bool {
     read_preamble(segment, front) == Preamble::Blank
+        && (written_as(front).is_some() || front.iter().all(|byte| *byte == 0))
 }
 
 /// The segment that the preamble of a file names. The file may have another name.
@@ -337,13 +340,13 @@ pub(super) fn scan(bytes: &[u8], tag: SegmentTag, from: u64) -> Option<LogPositi
         .max()
 }
 
-/// Whether there is a header of any segment that states a synced position. Only records that were written
-/// after the log's first write state one.
-pub(super) fn holds_mark(bytes: &[u8]) -> bool {
+/// Whether there is a header with any tag that states a synced position after `position`. Without a seed, a client's
+/// value can pass for such a header, so this may only be a reason to refuse a log.
+pub(super) fn holds_mark_after(bytes: &[u8], position: LogPosition) -> bool {
     let Some(last) = bytes.len().checked_sub(HEADER) else { return false };
     (0..=last)
         .step_by(ALIGNMENT)
         .filter(|at| bytes[at + VERSION_AT] != 0 && bytes[at + VERSION_AT + 1..at + SEGMENT_AT] == [0; 3])
         .filter_map(|at| read_header(&bytes[at..]))
-        .any(|header| header.synced_through > LogPosition::default())
+        .any(|header| header.synced_through > position)
 }

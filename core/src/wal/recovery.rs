@@ -20,8 +20,8 @@
 use super::log::{Segment, SegmentedLog};
 use super::planner::{HardState, InitialState, Planner, Resume};
 use super::record::{
-    LogPosition, Preamble, RECORDS_START, ReadRecord, SegmentTag, holds_mark, preamble, read, read_preamble,
-    scan, segment_file_name, written_as,
+    LogPosition, Preamble, RECORDS_START, ReadRecord, SegmentTag, holds_mark_after, preamble, read,
+    read_preamble, scan, segment_file_name, written_as,
 };
 use super::{Cipher, Identity, Record, Recovered, SegmentHeader, WalDamage, WalSettings};
 use crate::history::Chain;
@@ -114,9 +114,7 @@ impl Recovery {
             Preamble::Newer(version) => return Err(WalDamage::Newer { segment, offset: 0, version }),
             Preamble::Foreign => return Err(WalDamage::Foreign { segment }),
             Preamble::Blank => {
-                // Spare files come after the log. A blank file before it is an error, unless nothing was ever
-                // synced.
-                if self.identity.is_none() && holds_mark(&bytes) {
+                if self.has_lost_preamble(segment, &bytes) {
                     let position = LogPosition { segment, offset: 0 };
                     return Err(corrupt(
                         position,
@@ -149,6 +147,16 @@ impl Recovery {
             bytes,
         });
         Ok(())
+    }
+
+    /// Whether a file without a preamble of this segment belongs to the log all the same.
+    fn has_lost_preamble(&self, segment: SegmentId, bytes: &[u8]) -> bool {
+        // Spare files come after the log. A blank file before it is an error, unless nothing was ever synced.
+        if self.identity.is_none() {
+            return holds_mark_after(bytes, LogPosition::default());
+        }
+        // The first sync of a segment covers its preamble. A reused file is not searched, because it is full of values.
+        written_as(bytes).is_none() && holds_mark_after(bytes, LogPosition { segment, offset: 0 })
     }
 
     /// As [`Self::segment`] for a file that [`super::is_blank`], with only its beginning.

@@ -65,8 +65,8 @@ impl Disk {
         let mut recovery =
             Recovery::new(applied, settings, [seed; 32]).decrypted_by(encrypted::cipher(self.is_encrypted));
         for (segment, bytes) in &self.files {
-            // Like a host, so that all tests of damage also cover files of which only the preamble is read.
-            if recovery.identity().is_some() && is_blank(*segment, &bytes[..RECORDS_START.min(bytes.len())]) {
+            // Like a host, so that all tests of damage also cover files of which only the front is read.
+            if recovery.identity().is_some() && is_blank(*segment, &bytes[..FRONT_BYTES.min(bytes.len())]) {
                 recovery.blank(*segment, bytes.len() as u64, bytes)?;
             } else {
                 recovery.segment(*segment, &Bytes::copy_from_slice(bytes))?;

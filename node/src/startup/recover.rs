@@ -36,7 +36,7 @@ use quorate_core::{
     storage::ReadFailed,
     types::{Incarnation, LineageId, LogIndex, MemberId, SegmentId, StateNumber},
     wal::{
-        Cipher, Identity, Planner, RECORDS_START, Recovered, WalDamage, WalSettings, bootstrap_entries,
+        Cipher, FRONT_BYTES, Identity, Planner, Recovered, WalDamage, WalSettings, bootstrap_entries,
         is_blank, segment_file_name,
     },
 };
@@ -547,7 +547,7 @@ impl Phases {
 /// A file of the log, as far as it was read.
 enum Content {
     Whole(Bytes),
-    /// A file without a preamble, usually a spare one. Only its beginning was read.
+    /// A file that begins like a spare one. Only its beginning was read.
     Blank {
         length: u64,
         front: Vec<u8>,
@@ -558,7 +558,7 @@ impl Content {
     fn read(segment: SegmentId, path: &Path) -> io::Result<Self> {
         let file = fs::File::open(path)?;
         let mut bytes = Vec::new();
-        (&file).take(RECORDS_START as u64).read_to_end(&mut bytes)?;
+        (&file).take(FRONT_BYTES as u64).read_to_end(&mut bytes)?;
         if is_blank(segment, &bytes) {
             return Ok(Self::Blank { length: file.metadata()?.len(), front: bytes });
         }

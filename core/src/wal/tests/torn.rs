@@ -322,6 +322,25 @@ fn damaged_preamble_is_repaired_from_its_copy() {
 }
 
 #[test]
+fn a_synced_segment_that_has_lost_both_preambles_is_no_spare_file() {
+    let (disk, ..) = long_log();
+    let flip_both = |file: &mut [u8]| [23, 4_097].into_iter().for_each(|at| file[at] ^= 1);
+    let damages: [fn(&mut [u8]); 3] =
+        [flip_both, |file| file[..RECORDS_START].fill(0), |file| file[..RECORDS_START + 100].fill(0)];
+    for segment in disk.files.keys() {
+        for (number, damage) in damages.iter().enumerate() {
+            let mut rotten = disk.clone();
+            damage(rotten.files.get_mut(segment).unwrap());
+            let found = rotten.recover();
+            assert!(
+                matches!(found, Err(WalDamage::Corrupt { segment: named, offset: 0, .. }) if named == *segment),
+                "damage {number} of {segment}: {found:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn flipped_bits_of_unsynced_data_are_cut_or_harmless() {
     let (mut disk, last, mark) = long_log();
     let entries = disk.recover().unwrap().entries;
