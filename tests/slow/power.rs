@@ -81,14 +81,18 @@ async fn a_start_syncs_the_names_that_a_killed_member_has_left_unsynced() -> Res
     member.check_data()
 }
 
-/// The first syncs are those of the names of the data directory and of `member`.
+/// The first syncs are those of the disk, the data directory, `member`, the log, and the directory above a separate log.
 #[tokio::test]
 async fn a_second_start_syncs_the_directories_of_an_interrupted_first_one() -> Result<()> {
-    for failed_sync in 1..=2 {
+    let cases = (1..=4).map(|sync| (sync, false)).chain((1..=5).map(|sync| (sync, true)));
+    for (failed_sync, has_wal_dir) in cases {
         let (mut cluster, supply) = (Cluster::prepare(Server::Quorate, 1, &[])?, PowerSupply::new()?);
         let member = &mut cluster.members[0];
         attach(member, &supply)?;
         let [disk, undo] = folders(member);
+        if has_wal_dir {
+            member.set("--wal-dir", &disk.join("logs/wal").display().to_string());
+        }
         supply.fail_at(failed_sync)?;
         member.start_failing(&["cannot sync"]).await?;
         supply.reset()?;
@@ -98,7 +102,7 @@ async fn a_second_start_syncs_the_directories_of_an_interrupted_first_one() -> R
         recording::kill(member, &supply).await?;
         cut_power(&disk, &undo, &mut nothing_survives())?;
         member.start().await?;
-        assert_eq!(member.client.reconnected().value("k").await?, "v", "sync {failed_sync}");
+        assert_eq!(member.client.reconnected().value("k").await?, "v", "sync {failed_sync}, {has_wal_dir}");
     }
     Ok(())
 }

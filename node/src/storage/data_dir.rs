@@ -61,18 +61,13 @@ impl DataDir {
         make(root)?;
         reject_etcd(root, wal)?;
         make(&root.join("member"))?;
-        // Launchers of etcd take a missing `snap` for lost data. A later sync of `member` covers its name.
-        make_with(&root.join("member/snap"), &mut |_| Ok(()))?;
+        // Launchers of etcd take a missing `snap` for lost data.
+        make(&root.join("member/snap"))?;
         let lock = lock(root)?;
         warn_of_open_permissions(root);
         // The layout is that of etcd, so that tools and habits of operators remain valid.
         let wal = wal.map_or_else(|| root.join("member/wal"), Path::to_path_buf);
-        let mut parents = BTreeSet::new();
-        let mut sync_later = |parent: &Path| {
-            parents.insert(parent.to_owned());
-            Ok(())
-        };
-        make_with(&wal, &mut sync_later)?;
+        make(&wal)?;
         let wal_lock = lock_wal(&wal, FlockArg::LockExclusiveNonblock)?;
         moves::finish(root, &wal)?;
         earlier_moves::finish(root, &wal)?;
@@ -81,14 +76,31 @@ impl DataDir {
         let opened =
             Self { root: root.into(), wal, data_key: None, _locks: [Some(lock), wal_lock], copy: None };
         let states = opened.states();
-        if states.numbers().map_err(failed("read", root))?.is_empty() {
-            sync_ancestors(root).map_err(failed("sync the directories above", root))?;
-            make_with(&states.path(StateNumber(0)), &mut sync_later)?;
+        let has_no_state = states.numbers().map_err(failed("read", root))?.is_empty();
+        if has_no_state {
+            make(&states.path(StateNumber(0)))?;
         }
-        for parent in parents {
-            durable::sync_directory(&parent).map_err(failed("sync", &parent))?;
+        // An earlier start may have ended between the creation of a directory and this sync. Then it has written no log.
+        if has_no_state || wal::list(&opened.wal)?.segments.is_empty() {
+            opened.sync_names()?;
         }
         Ok(opened)
+    }
+
+    /// Syncs `member`, the directory of the log, and all above them. No start can have created one on another file
+    /// system, or in a directory that it may not open.
+    fn sync_names(&self) -> Result<()> {
+        let device =
+            |path: &Path| fs::File::open(path).and_then(|open| open.metadata()).ok().map(|of| of.dev());
+        let mut directories = BTreeSet::new();
+        for path in [&self.root.join("member"), &self.wal] {
+            let path = path.canonicalize().map_err(failed("read", path))?;
+            let own = device(&path);
+            let above = path.ancestors().take_while(|above| device(above) == own);
+            directories.extend(above.map(Path::to_owned));
+        }
+        durable::sync_together(&Vec::from_iter(directories))
+            .map_err(failed("sync the directories of", &self.root))
     }
 
     /// Locks the data directory of a stopped member, and changes nothing in it. fjall cannot open a store
@@ -141,7 +153,11 @@ impl DataDir {
     pub(crate) fn replace_files(&self, reason: Reason, new: Option<&Unfinished>) -> Result<()> {
         let mut plan = Plan::new(&self.root, &self.wal, reason);
         plan.put_aside(wal::list(&self.wal)?.paths().chain(states_in(&self.root)?));
-        let Some(new) = new else { return plan.run().and_then(|()| make(&self.root.join(STATE))) };
+        let Some(new) = new else {
+            plan.run()?;
+            make(&self.root.join(STATE))?;
+            return self.sync_names();
+        };
         new.install_log(&mut plan)?;
         new.install_state(&mut plan)?;
         plan.run()?;
@@ -201,22 +217,8 @@ impl DataDir {
     }
 }
 
-/// Syncs a directory and those above it. An earlier first start may have ended between the creation of one and the sync
-/// of its name. It cannot have created any on another file system, or in a directory that it may not open.
-fn sync_ancestors(root: &Path) -> io::Result<()> {
-    let (root, device) = (root.canonicalize()?, root.metadata()?.dev());
-    let is_own = |path: &&Path| {
-        fs::File::open(path).and_then(|open| open.metadata()).is_ok_and(|of| of.dev() == device)
-    };
-    durable::sync_together(&Vec::from_iter(root.ancestors().take_while(is_own).map(Path::to_owned)))
-}
-
+/// Creates a directory and those above it. Their names are not durable yet.
 fn make(path: &Path) -> Result<()> {
-    make_with(path, &mut durable::sync_directory)
-}
-
-/// `sync` makes the entries of a directory durable.
-fn make_with(path: &Path, sync: &mut dyn FnMut(&Path) -> io::Result<()>) -> Result<()> {
     match fs::metadata(path) {
         Ok(found) if found.is_dir() => {
             fs::read_dir(path).map_err(failed("read", path))?;
@@ -224,18 +226,7 @@ fn make_with(path: &Path, sync: &mut dyn FnMut(&Path) -> io::Result<()>) -> Resu
         }
         Ok(_) => Err(StorageError::NotADataDirectory(path.to_path_buf())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            for made in missing(path) {
-                match fs::DirBuilder::new().mode(MODE).create(made) {
-                    Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                        return Err(failed("create", made)(error));
-                    }
-                    _ => {}
-                }
-                // The parent contains the new name.
-                let parent = durable::parent(made);
-                sync(parent).map_err(failed("sync", parent))?;
-            }
-            Ok(())
+            fs::DirBuilder::new().recursive(true).mode(MODE).create(path).map_err(failed("create", path))
         }
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
             Err(StorageError::NotADataDirectory(path.to_path_buf()))
@@ -257,17 +248,6 @@ fn restrict_permissions(wal: &Path) {
             );
         }
     }
-}
-
-/// The missing directories on the way to `path`, outermost first.
-fn missing(path: &Path) -> Vec<&Path> {
-    let mut missing: Vec<&Path> = path
-        .ancestors()
-        .filter(|part| !part.as_os_str().is_empty())
-        .take_while(|part| fs::symlink_metadata(part).is_err())
-        .collect();
-    missing.reverse();
-    missing
 }
 
 /// The mode of the data directory is not changed, because the operator may have chosen it. The files in it
@@ -476,42 +456,6 @@ mod tests {
         fs::create_dir(&other).unwrap();
         assert_eq!(separate_wal(&root, Some(&default)).unwrap(), None);
         assert_eq!(separate_wal(&root, Some(&other)).unwrap(), Some(&*other));
-    }
-
-    /// Each directory must be created and synced before the next.
-    #[test]
-    fn missing_parent_directories_are_listed_outermost_first() {
-        let temporary = tempfile::tempdir().unwrap();
-        let path = temporary.path().join("a/b/c");
-        let names = [temporary.path().join("a"), temporary.path().join("a/b"), path.clone()];
-        assert_eq!(missing(&path), names);
-        fs::create_dir(&names[0]).unwrap();
-        assert_eq!(missing(&path), names[1..]);
-        assert_eq!(missing(Path::new("no/such")), [Path::new("no"), Path::new("no/such")]);
-    }
-
-    #[test]
-    fn each_created_directory_is_synced_before_the_next() {
-        let temporary = tempfile::tempdir().unwrap();
-        let mut synced = Vec::new();
-        let mut sync = |parent: &Path| {
-            let names =
-                fs::read_dir(parent)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
-            synced.push((parent.strip_prefix(temporary.path()).unwrap().to_path_buf(), names));
-            Ok(())
-        };
-        make_with(&temporary.path().join("a/b/c"), &mut sync).unwrap();
-        assert_eq!(
-            synced,
-            [("", "a"), ("a", "b"), ("a/b", "c")].map(|(parent, name)| (parent.into(), vec![name.into()]))
-        );
-        let rejected =
-            make_with(&temporary.path().join("d"), &mut |_| Err(io::ErrorKind::StorageFull.into()))
-                .unwrap_err();
-        assert!(
-            crate::full_text(&rejected).starts_with(&format!("cannot sync {}", temporary.path().display())),
-            "{rejected}"
-        );
     }
 
     #[test]
