@@ -72,6 +72,12 @@ impl FileSystem {
     fn critical_bytes(self) -> u64 {
         scaled(CRITICAL_BYTES).min(self.least_reserve() / 2)
     }
+
+    /// The space that a snapshot must leave. It may use half of the critical space, because it frees the space of the
+    /// current state. Puts with `ignore_value` can pass that mark at once, so only the remaining part counts.
+    fn snapshot_floor_bytes(self) -> u64 {
+        (self.critical_bytes().min(self.free_bytes) / 2).max(scaled(EXHAUSTED_BYTES))
+    }
 }
 
 /// The file systems of a member, which may be the same.
@@ -152,6 +158,8 @@ pub(super) struct DiskGuard {
     pub stays_behind: bool,
     /// The snapshot that was admitted last, with its size.
     admitted: Option<(SnapshotId, u64)>,
+    /// The free space at which that snapshot is given up.
+    floor_bytes: u64,
     /// Why the last snapshot was rejected, and the time of its offer.
     rejected: Option<(DiskShortage, Monotonic)>,
     /// The space that earlier snapshots needed beyond their announced size.
@@ -170,6 +178,7 @@ impl DiskGuard {
             last_puts_bytes: None,
             stays_behind: false,
             admitted: None,
+            floor_bytes: 0,
             rejected: None,
             excess_bytes: 0,
         }
@@ -326,9 +335,8 @@ impl DiskGuard {
         true
     }
 
-    /// A snapshot may use half of the critical space, because it frees the space of the current state.
     fn snapshot_room_bytes(&self) -> u64 {
-        self.space.state.free_bytes.saturating_sub(self.space.state.critical_bytes() / 2)
+        self.space.state.free_bytes.saturating_sub(self.space.state.snapshot_floor_bytes())
     }
 
     /// Whether a member that stays behind should ask for a snapshot, because its own data is the cause. The log
@@ -342,8 +350,8 @@ impl DiskGuard {
     /// Whether a snapshot fits next to the current state. Its offer is repeated during the transfer.
     pub fn admits_snapshot(&mut self, now: Monotonic, offer: &Snapshot) -> bool {
         let needed_bytes = offer.bytes.saturating_add(self.excess_bytes);
-        let has_room =
-            self.admitted == Some((offer.id, offer.bytes)) || needed_bytes < self.snapshot_room_bytes();
+        let is_repeated = self.admitted == Some((offer.id, offer.bytes));
+        let has_room = is_repeated || needed_bytes < self.snapshot_room_bytes();
         let of_disk = DiskShortage {
             is_memory: false,
             kind: ShortageKind::SnapshotTooLarge,
@@ -352,8 +360,9 @@ impl DiskGuard {
         };
         let shortage = if has_room { self.memory.declines(now, offer, self.size) } else { Some(of_disk) };
         self.rejected = shortage.map(|shortage| (shortage, now));
-        if shortage.is_none() {
+        if shortage.is_none() && !is_repeated {
             self.admitted = Some((offer.id, offer.bytes));
+            self.floor_bytes = self.space.state.snapshot_floor_bytes();
         }
         shortage.is_none()
     }
@@ -365,7 +374,7 @@ impl DiskGuard {
 
     /// Whether a snapshot can continue. If not, the next attempt waits for more room.
     pub fn admits_chunk(&mut self) -> bool {
-        let fits = self.snapshot_room_bytes() > 0;
+        let fits = self.space.state.free_bytes > self.floor_bytes;
         if let Some((_, bytes)) = self.admitted.take_if(|_| !fits) {
             self.excess_bytes += (bytes / 4).max(self.space.state.critical_bytes());
         }
@@ -468,13 +477,13 @@ mod tests {
 
     #[test]
     fn a_member_asks_for_a_snapshot_only_if_its_own_data_keeps_it_behind() {
-        let wants = [(50, 10), (50, 300), (20, 300), (200, 300)].map(|(free, own)| {
+        let wants = [(50, 10), (50, 300), (20, 300), (4, 300), (200, 300)].map(|(free, own)| {
             let mut guard = measured(shared(600, free));
             guard.resize(StateSize { snapshot_bytes: Some(own * MIB), ..StateSize::default() });
             guard.admits_puts(true, || 100 << 20);
             guard.wants_snapshot()
         });
-        assert_eq!(wants, [false, true, false, false]);
+        assert_eq!(wants, [false, true, true, false, false]);
     }
 
     #[test]
