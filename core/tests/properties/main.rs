@@ -3,12 +3,14 @@
 
 mod admission;
 mod background;
+mod digests;
 mod disk_space;
 mod elections;
 mod failed_reads;
 mod parts;
 mod ranges;
 mod replacements;
+mod row_room;
 mod scrubs;
 #[path = "../support/seeds.rs"]
 mod seeds;

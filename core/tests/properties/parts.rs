@@ -7,6 +7,7 @@ use quorate_core::consensus::{Entry, Limits, Payload, Settings};
 use quorate_core::kv::mvcc::{Event, EventKind};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings, View};
 use quorate_core::member::{self, LogHalf, MemberSettings, StateHalf};
+use quorate_core::types::entry::Configuration;
 use quorate_core::types::{
     ClusterId, Incarnation, KeyRange, LogId, LogIndex, MemberId, Now, RequestId, Revision, Term,
 };
@@ -80,11 +81,19 @@ pub fn machine_with(limits: MachineLimits) -> Machine<MemoryStore> {
 }
 
 pub fn machine_on(store: &MemoryStore, limits: MachineLimits) -> Machine<MemoryStore> {
+    machine_among(&[MEMBER], store, limits)
+}
+
+fn machine_among(voters: &[MemberId], store: &MemoryStore, limits: MachineLimits) -> Machine<MemoryStore> {
     let settings = MachineSettings { member: MEMBER, incarnation: Incarnation(1), limits };
     let mut machine = Machine::open(settings, store.clone()).unwrap();
-    let (_, voters) = bootstrap_entries(&[(MEMBER, Vec::new())]);
+    let (_, voters) = founding(voters);
     machine.bootstrap(voters);
     machine
+}
+
+fn founding(voters: &[MemberId]) -> (Vec<Entry>, Configuration) {
+    bootstrap_entries(&Vec::from_iter(voters.iter().map(|voter| (*voter, Vec::new()))))
 }
 
 pub fn entry(index: LogIndex, command: &Command) -> Entry {
@@ -112,7 +121,16 @@ pub fn sole_voter() -> (LogHalf, StateHalf<MemoryStore>) {
 }
 
 pub fn sole_voter_with(machine: Machine<MemoryStore>) -> (LogHalf, StateHalf<MemoryStore>) {
-    let (entries, voters) = bootstrap_entries(&[(MEMBER, Vec::new())]);
+    halves(&[MEMBER], machine)
+}
+
+/// Both halves of [`MEMBER`] in a new cluster of these voters.
+pub fn voter_among(voters: &[MemberId]) -> (LogHalf, StateHalf<MemoryStore>) {
+    halves(voters, machine_among(voters, &MemoryStore::default(), MachineLimits::default()))
+}
+
+fn halves(voters: &[MemberId], machine: Machine<MemoryStore>) -> (LogHalf, StateHalf<MemoryStore>) {
+    let (entries, voters) = founding(voters);
     let sizes = WalSettings { segment_bytes: 8 << 10, spare_segments: 1 };
     let wal = Planner::bootstrap(IDENTITY, entries, sizes, [0; 32]);
     let settings = Settings {
