@@ -12,7 +12,7 @@ mod tests;
 pub use batch::Batch;
 pub use cipher::Cipher;
 pub use planner::Planner;
-pub use record::{FRONT_BYTES, RECORDS_START, WAL_VERSION, is_blank, segment_file_name};
+pub use record::{FRONT_BYTES, WAL_VERSION, is_blank, segment_file_name};
 pub use recovery::Recovery;
 
 use crate::cluster::lineage::{KeptLog, LineageStep, NewLineage};

@@ -168,7 +168,7 @@ impl Planner {
     }
 
     /// Continues after a recovery. The first write contains the recovered data that may not be durable, the
-    /// torn tails, and the new incarnation.
+    /// [repeated records](Self::repeated_records), the torn tails, and the new incarnation.
     pub(super) fn resume(initial: InitialState) -> Self {
         let incarnation = initial.state.incarnation.next();
         let end = initial.end;
@@ -185,6 +185,10 @@ impl Planner {
             for position in torn_tails {
                 planner.append(&Record::TornTail { segment: position.segment, offset: position.offset });
             }
+        } else {
+            // A crash may have kept a segment header or a truncation, and lost the records that follow it. Recovery
+            // does not notice that while the older segments exist, but their release would take the only copy.
+            planner.repeated_records().iter().for_each(|record| planner.append(record));
         }
         planner.append(&Record::Incarnation(incarnation));
         planner
@@ -254,6 +258,18 @@ impl Planner {
 
     pub(super) fn chain_record(&self) -> Option<Record> {
         Some(self.log.chain()).filter(|chain| *chain != Chain::default()).map(Record::Chain)
+    }
+
+    /// The records that a segment needs besides its header, so that the log can begin with it.
+    fn repeated_records(&self) -> Vec<Record> {
+        let HardState { state, lineage, receipts, .. } = &self.state;
+        let records = [
+            (*state != StateNumber::default()).then_some(Record::State(*state)),
+            lineage.map(Record::Lineage),
+            self.chain_record(),
+            (*receipts != Receipts::default()).then(|| Record::Receipts(receipts.clone())),
+        ];
+        records.into_iter().flatten().collect()
     }
 
     /// Voids the whole log, which continues after `last` in a new segment. All earlier segments are released
@@ -580,18 +596,7 @@ impl Planner {
         self.start = 0;
         self.buffer.resize(RECORDS_START, 0);
         self.encode(&header);
-        if self.state.state != StateNumber::default() {
-            self.encode(&Record::State(self.state.state));
-        }
-        if let Some(lineage) = self.state.lineage {
-            self.encode(&Record::Lineage(lineage));
-        }
-        if let Some(chain) = self.chain_record() {
-            self.encode(&chain);
-        }
-        if self.state.receipts != Receipts::default() {
-            self.encode(&Record::Receipts(self.state.receipts.clone()));
-        }
+        self.repeated_records().iter().for_each(|record| self.encode(record));
         let needed = self.offset() + record;
         let length = match self.spares.pop_front() {
             Some(capacity) if capacity >= needed => capacity,

@@ -4,6 +4,7 @@ use crate::parts::IDENTITY;
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::Index};
 use quorate_core::consensus::{Entry, Payload};
+use quorate_core::history::{History, Mark};
 use quorate_core::storage::WalOp;
 use quorate_core::types::{
     Incarnation, LogId, LogIndex, RequestId, SegmentId, StateNumber, Term, WriteNumber,
@@ -53,15 +54,30 @@ proptest! {
         for (steps, crash) in &processes {
             steps.iter().for_each(|step| wal.step(step));
             wal.crash(crash);
-            let recovered = match wal.recover(&wal.disk.segments()) {
+            match wal.restart_after(crash.cause) {
                 Err(WalDamage::Empty) if wal.durable.is_none() => break,
                 result => result?,
-            };
-            prop_assert!(recovered.incarnation > wal.durable_incarnation);
-            let allowed = &wal.history[wal.durable.unwrap_or(0)..];
-            let content = allowed.iter().rfind(|content| content.equals(&recovered));
-            let content = content.expect("the last durable content or a later one").clone();
-            wal.restart(recovered, content, crash.cause);
+            }
+        }
+    }
+
+    /// The records after a truncation and after a segment header are needed only once the older segments are gone.
+    #[test]
+    fn a_log_outlives_its_older_segments_after_an_incomplete_write(
+        settings in settings(),
+        steps in steps(),
+        last in prop_oneof![any::<Index>().prop_map(Step::Truncate), Just(Step::Purge)],
+        lost_bytes in 1..100_usize,
+    ) {
+        let mut wal = Wal::after(settings, &steps);
+        wal.step(&last);
+        wal.write_without_the_last(lost_bytes);
+        wal.restart_after(Cause::Kill)?;
+        for _ in 0..10 {
+            wal.step(&Step::Append { bytes: 0 });
+            wal.step(&Step::CommitAll);
+            wal.sync();
+            prop_assert!(wal.content().equals(&wal.recover(&wal.disk.segments())?));
         }
     }
 
@@ -88,6 +104,16 @@ proptest! {
     }
 }
 
+/// A purge creates a file of at most 1 MiB, which is shorter than a spare file may be.
+#[test]
+fn a_crash_before_the_first_write_of_a_purge_is_no_damage() {
+    let mut wal = Wal::after(WalSettings { segment_bytes: 2 << 20, spare_segments: 0 }, &[]);
+    wal.step(&Step::Purge);
+    wal.write_without_the_last(usize::MAX);
+    assert_eq!(wal.disk.segments().len(), 2);
+    assert_eq!(wal.restart_after(Cause::Kill), Ok(()));
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     Append {
@@ -95,12 +121,14 @@ enum Step {
     },
     /// Commits and releases some of the uncommitted entries.
     Commit(Index),
+    CommitAll,
     /// A new term keeps only some of the uncommitted entries.
     Truncate(Index),
     AdoptState,
     Idle,
     /// The member finds damage in the segment of one entry.
     LeaveSegment(Index),
+    Purge,
     Seal,
     CompleteWrite,
 }
@@ -170,6 +198,8 @@ impl Content {
             && self.state == recovered.state
             && recovered.base.index <= self.commit
             && self.entries[recovered.base.index.0 as usize..] == recovered.entries
+            && recovered.planner.mark(recovered.planner.end().index)
+                == Some(self.entries.iter().fold(Mark::default(), Mark::then))
     }
 
     /// The last committed entry or a later one.
@@ -200,7 +230,8 @@ struct Wal {
 
 impl Wal {
     fn new(settings: WalSettings) -> Self {
-        let first = Entry { id: LogId { term: BOOTSTRAP_TERM, index: LogIndex(1) }, payload: Payload::Empty };
+        let first =
+            Entry { id: LogId { term: BOOTSTRAP_TERM, index: LogIndex(1) }, payload: Payload::Begin(1) };
         let Recovered { planner, term, commit, state, entries, incarnation, .. } =
             Planner::bootstrap(IDENTITY, vec![first], settings, [0; 32]);
         let mut wal = Self {
@@ -222,10 +253,7 @@ impl Wal {
     fn after(settings: WalSettings, steps: &[Step]) -> Self {
         let mut wal = Self::new(settings);
         steps.iter().for_each(|step| wal.step(step));
-        wal.seal();
-        while !wal.sealed.is_empty() {
-            wal.complete_write();
-        }
+        wal.sync();
         assert!(!wal.disk.is_dirty(), "a write lacks a sync");
         wal
     }
@@ -245,11 +273,8 @@ impl Wal {
                 content.entries.push(entry.clone());
                 self.planner.append(&Record::Entry(entry));
             }
-            Step::Commit(choice) => {
-                content.commit = content.pick(choice);
-                self.planner.append(&Record::Commit(content.commit));
-                self.planner.release(content.commit);
-            }
+            Step::Commit(choice) => content.commit = self.commit(content.pick(choice)),
+            Step::CommitAll => content.commit = self.commit(self.planner.end().index),
             Step::Truncate(choice) => {
                 content.term = content.term.next();
                 self.planner.append(&Record::HardState { term: content.term, vote: None });
@@ -268,11 +293,34 @@ impl Wal {
                     assert!(self.planner.leave(place.segment).is_some(), "a damaged segment is kept");
                 }
             }
+            Step::Purge => _ = self.planner.purge(),
             Step::Seal => self.seal(),
             Step::CompleteWrite => self.complete_write(),
         }
         assert_eq!(self.planner.end(), content.entries.last().unwrap().id);
         self.history.push(content);
+    }
+
+    fn commit(&mut self, index: LogIndex) -> LogIndex {
+        self.planner.append(&Record::Commit(index));
+        self.planner.release(index);
+        index
+    }
+
+    fn sync(&mut self) {
+        self.seal();
+        while !self.sealed.is_empty() {
+            self.complete_write();
+        }
+    }
+
+    fn write_without_the_last(&mut self, lost_bytes: usize) {
+        let (_, mut ops) = self.planner.seal().unwrap();
+        ops.truncate(ops.iter().rposition(|op| matches!(op, WalOp::WriteAt { .. })).unwrap() + 1);
+        if let Some(WalOp::WriteAt { bytes, .. }) = ops.last_mut() {
+            bytes.truncate(bytes.len().saturating_sub(lost_bytes));
+        }
+        ops.iter().for_each(|op| self.disk.apply(op).unwrap());
     }
 
     fn seal(&mut self) {
@@ -316,7 +364,12 @@ impl Wal {
         recovery.finish()
     }
 
-    fn restart(&mut self, recovered: Recovered, content: Content, cause: Cause) {
+    fn restart_after(&mut self, cause: Cause) -> Result<(), WalDamage> {
+        let recovered = self.recover(&self.disk.segments())?;
+        assert!(recovered.incarnation > self.durable_incarnation);
+        let allowed = &self.history[self.durable.unwrap_or(0)..];
+        let content = allowed.iter().rfind(|content| content.equals(&recovered));
+        let content = content.expect("the last durable content or a later one").clone();
         // Without a power failure, the recovered content may be only in the page cache.
         if cause == Cause::PowerFailure {
             self.durable = Some(self.history.len());
@@ -326,5 +379,6 @@ impl Wal {
         self.incarnation = recovered.incarnation;
         self.starts += 1;
         self.seal();
+        Ok(())
     }
 }
