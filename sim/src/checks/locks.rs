@@ -99,11 +99,11 @@ impl LockChecks {
                 [created],
                 "the lock owner that queued at {created} lost its key to a call that it abandoned"
             ),
-            Claim::Lost { member, key, since } => {
+            Claim::Lost { member, key, created } => {
                 let queue = command::Range { range: below(&prefix(NAME)), ..command::Range::default() };
                 let queue = cluster.members[member].peek(&queue).map(|reply| reply.kvs).unwrap_or_default();
                 let has_stayed = |kv: &&EncodedKeyValue| {
-                    kv.create_revision() <= since && key.as_ref().is_none_or(|key| *key == kv.key())
+                    created.contains(&kv.create_revision()) && key.as_ref().is_none_or(|key| *key == kv.key())
                 };
                 let Some(created) = queue.iter().find(has_stayed).map(EncodedKeyValue::create_revision)
                 else {

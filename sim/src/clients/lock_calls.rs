@@ -85,15 +85,16 @@ impl Frontend<'_> {
             return;
         };
         let key = Some(call.key());
-        let since = written.unwrap_or(arrived);
+        let earlier = Revision(0)..=written.unwrap_or(arrived);
         let claim = match (text, call.step) {
             ("election: not leader", LockStep::Proclaim(created)) => {
-                Claim::Lost { member, key, since: Revision(created) }
+                // A script repeats the token of the recorded run, although its key may now be older.
+                Claim::Lost { member, key, created: Revision(created)..=Revision(created) }
             }
             ("election: not leader", LockStep::Campaign) | ("mutex: session is expired", LockStep::Lock) => {
-                Claim::Lost { member, key, since }
+                Claim::Lost { member, key, created: earlier }
             }
-            ("election: no leader", LockStep::Leader) => Claim::Lost { member, key: None, since },
+            ("election: no leader", LockStep::Leader) => Claim::Lost { member, key: None, created: earlier },
             ("etcdserver: requested lease not found", _) => {
                 Claim::Expired { member, lease: LeaseId(call.lease) }
             }

@@ -9,6 +9,7 @@ use quorate_checker::history::{Compare, Keys, Outcome, Put, Relation, Request, R
 use quorate_core::kv::lock_queue::{Leader, QueueKey, prefix, queue_key};
 use quorate_core::types::{LeaseId, Revision};
 use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
 
 /// One queue for all locks and elections.
 pub(crate) const NAME: &[u8] = b"l";
@@ -92,8 +93,8 @@ pub enum Claim {
     Wrote { created: Revision, before: i64 },
     /// An abandoned call has removed the queue key with which its client owns the lock.
     Robbed { created: Revision },
-    /// An error says that this queue key (`None`: every queue key) was gone at some time after revision `since`.
-    Lost { member: usize, key: Option<Bytes>, since: Revision },
+    /// An error says that this queue key (`None`: every queue key) is gone, if it was created at one of these revisions.
+    Lost { member: usize, key: Option<Bytes>, created: RangeInclusive<Revision> },
     /// An error says that the lease of the call has ended.
     Expired { member: usize, lease: LeaseId },
     /// An observer was told of a leader. `after`: the create and mod revisions of the previous leader's key.
