@@ -394,6 +394,14 @@ fn several_clusters_stay_apart_and_small_machines_recover() {
 }
 
 #[test]
+fn a_regression_of_stories_runs_no_first_world() {
+    let whole = Schedule { mutant: Some("VoteTwice".into()), ..nemesis::schedule(1) };
+    let stories = Schedule { mutant: whole.mutant.clone(), ..whole.clone().only_stories() };
+    assert!(neighbour(&stories, 1).has_only_stories());
+    assert!(!neighbour(&whole, 1).has_only_stories());
+}
+
+#[test]
 fn a_member_starts_although_the_power_fails_at_each_step() {
     let cut = |at| at_ms(at, Fault::CutStarts(CutStarts { member: 1, ms: 8_000 }));
     check_matter(quiet(vec![cut(0), cut(10_000)]), &[CutStarts::CLASS]);

@@ -215,8 +215,11 @@ impl Schedule {
         Self { seed: self.seed, members: self.members, faults: self.faults, ..Self::default() }
     }
 
+    /// Also holds for a shrunk form of such a run, with a mutant, and for its neighbours.
     pub(crate) fn has_only_stories(&self) -> bool {
-        !self.faults.is_empty() && *self == self.clone().only_stories()
+        self.chaos_end_ms == 0
+            && !self.faults.is_empty()
+            && self.faults.iter().all(|item| item.world().is_some())
     }
 
     /// The schedules of the worlds that follow the first, and the recovery from its lost quorum.
