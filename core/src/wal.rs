@@ -68,12 +68,12 @@ pub enum Record {
         state: StateNumber,
     },
     /// The directory of the state from here on. Written when another state replaces the current one under the
-    /// same log, and after each segment header, unless the state is still in its first directory.
+    /// same log, and after each segment header and start, unless the state is still in its first directory.
     State(StateNumber),
     /// The owner from here on. Written when a member leaves all others behind, see
     /// [`Recovered::leave_others`].
     Identity(Identity),
-    /// The lineage from here on, repeated after each segment header. It outlives the loss of the state.
+    /// The lineage from here on, repeated after each segment header and start. It outlives the loss of the state.
     Lineage(LineageId),
     /// Voids all earlier entries, because a state came from another member.
     Install {
@@ -82,10 +82,10 @@ pub enum Record {
         /// The directory in which the state lies, already synced.
         state: StateNumber,
     },
-    /// The chain of the last entry, unless it is 0. It follows each segment header and each truncation, because the
+    /// The chain of the last entry, unless it is 0. It follows each segment header, start and truncation, because the
     /// entries from which it was computed may be released.
     Chain(Chain),
-    /// The receipts from here on, repeated after each segment header. No message waits for this record.
+    /// The receipts from here on, repeated after each segment header and start. No message waits for this record.
     Receipts(Receipts),
 }
 

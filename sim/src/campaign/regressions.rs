@@ -1,4 +1,4 @@
-//! Saved schedules in `sim/regressions`, each of which once found a bug and was shrunk to what the bug needs.
+//! Saved schedules in `sim/regressions`, each of which was shrunk to the faults that a bug needs, or written with them.
 //! Tests run them on the normal code, where all checks must pass. Each schedule also names a mutant. The
 //! campaign tries the schedule with this mutant before it searches seeds.
 
