@@ -57,7 +57,7 @@ fn a_sole_member_remembers_the_member_it_added_before_a_crash() {
     268ms n2 → n1 AppendRejected@3 after=2/3 hint=0/0
             read log in segment 1
     269ms n1 durable 3
-    269ms n1 log read from segment 1, 616 bytes
+    269ms n1 log read from segment 1, 680 bytes
             n1 → n2 Append@3 after=0/0 [1/1:configuration 2/2 2/3:configuration:n1#1] commit=3 round=0
     270ms n1 → n2 Append@3 after=0/0 [1/1:configuration 2/2 2/3:configuration:n1#1] commit=3 round=0
             write 3
