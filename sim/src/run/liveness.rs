@@ -131,9 +131,7 @@ impl LivenessChecks {
     /// From now on there must be a leader, and every running member must accept a write in time.
     pub fn require_service(&mut self, world: &mut World, sessions: &mut Sessions) {
         let led = world.members.alive().filter(|member| world.members[*member].leads()).count();
-        // A hand-over to a member with a higher priority leaves the cluster without a leader for a moment.
-        let is_handing_over = world.yielded.is_some_and(|at| world.now < at + world.parameters.patience(1));
-        if led == 0 && !is_handing_over {
+        if led == 0 && !is_handing_over(world) {
             let text =
                 format!("no leader within {TIMEOUTS_MAX} election timeouts after all faults were healed");
             world.verdict.report(Checker::Liveness, text);
@@ -268,7 +266,10 @@ impl LivenessChecks {
             // A full store stays full until an operator makes room, so this rejection is correct.
             Outcome::Refused(Refused::Other(why)) if why == "NoSpace" || is_learner => {}
             Outcome::Refused(Refused::Other(why))
-                if why.starts_with("TooManyRequests") || why == "Diverged" =>
+                if why.starts_with("TooManyRequests")
+                    || why == "Diverged"
+                    // Some calls require a leader, and so do not wait for the successor.
+                    || (why == "etcdserver: no leader" && is_handing_over(world)) =>
             {
                 self.waiting.insert(member);
                 world.after(PROBE_PAUSE, Probe { member });
@@ -322,6 +323,11 @@ impl LivenessChecks {
             world.verdict.report(Checker::Liveness, text);
         }
     }
+}
+
+/// A hand-over to a member with a higher priority leaves the cluster without a leader for a moment.
+fn is_handing_over(world: &World) -> bool {
+    world.yielded.is_some_and(|at| world.now < at + world.parameters.patience(1))
 }
 
 /// Needs three voters: if one of two voters is down, the other has no quorum.
