@@ -14,7 +14,7 @@ use crate::buckets::change_key;
 use alloc::{collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
 use quorate_core::kv::mvcc::{KeyValue, KeyValueRef};
-use quorate_core::storage::codec::{self, FRAME_HEADER, FrameError};
+use quorate_core::storage::codec::{self, FrameError};
 use quorate_core::types::{LeaseId, Revision, RevisionId, WallMs};
 use serde::{Deserialize, Serialize};
 
@@ -43,8 +43,6 @@ pub enum HistoryRecord {
     Current(Confirmation),
     /// Changes that have no revision.
     Sample(Sample),
-    /// The encrypted frame of another record.
-    Sealed(Bytes),
 }
 
 /// How the leases and the v2 tree differ from those of the previous sample.
@@ -85,18 +83,6 @@ impl HistoryRecord {
         codec::decode(FORMAT, bytes, RECORD_BYTES_MAX)
             .map(|((record, _), length): ((Self, u8), _)| (record, length))
     }
-
-    /// Whether `bytes` are the beginning of a record, as an interrupted write leaves it. A record with a
-    /// damaged length also seems too short, but its body is complete.
-    #[must_use]
-    pub fn is_cut(bytes: &[u8]) -> bool {
-        let body = bytes.get(FRAME_HEADER..).unwrap_or_default();
-        matches!(Self::decode(bytes), Err(FrameError::Short { .. }))
-            && postcard::from_bytes::<(Self, u8)>(body) == Err(postcard::Error::DeserializeUnexpectedEnd)
-    }
-
-    /// Length of the smallest part of a file that must be read to learn a record's length.
-    pub const HEADER_BYTES: usize = FRAME_HEADER;
 }
 
 /// The row of a change in the bucket `key` of a snapshot.
@@ -254,13 +240,10 @@ mod tests {
         record.encode(&mut file);
         assert_eq!(HistoryRecord::decode(&file), Ok((record, file.len())));
         for at in 0..file.len() {
-            assert!(HistoryRecord::is_cut(&file[..at]), "{at} bytes");
+            assert!(matches!(HistoryRecord::decode(&file[..at]), Err(FrameError::Short { .. })), "{at} bytes");
             let mut changed = file.clone();
             changed[at] ^= 1;
-            assert!(
-                HistoryRecord::decode(&changed).is_err() && !HistoryRecord::is_cut(&changed),
-                "byte {at}"
-            );
+            assert!(HistoryRecord::decode(&changed).is_err(), "byte {at}");
         }
     }
 }
