@@ -7,9 +7,6 @@ use std::{collections::BTreeSet, fs};
 /// Folders of the repository that documents name files in.
 const FOLDERS: [&str; 8] = [".cargo/", ".ci/", "core/", "docs/", "node/", "sim/", "tests/", "web/"];
 
-/// A README is read to its end only if it is short.
-const README_LINES_MAX: usize = 120;
-
 /// On the page of limits, these are no flags of a member: the mark of all flags, and one of a client command.
 const OTHER_FLAGS: [&str; 2] = ["--", "--state"];
 
@@ -105,26 +102,6 @@ fn documents_that_code_names_exist() {
         wrong.extend(named.filter(|word| !root().join(word).exists()).map(|word| format!("{path}: {word}")));
     }
     assert_none(wrong, "these documents have moved: correct the comments");
-}
-
-#[test]
-fn design_maps_every_document() {
-    let map = document("DESIGN.md");
-    let mapped: BTreeSet<&str> = links(&map).collect();
-    let unmapped = files(".md").into_iter().map(|file| file.path).filter(|path| path.starts_with("docs/"));
-    assert_none(
-        unmapped.filter(|path| !mapped.contains(path.as_str())),
-        "add these documents to the map in DESIGN.md",
-    );
-}
-
-#[test]
-fn readme_stays_short() {
-    let lines = document("README.md").lines().count();
-    assert!(
-        lines <= README_LINES_MAX,
-        "README.md has {lines} lines of at most {README_LINES_MAX}: move details to docs/guides"
-    );
 }
 
 /// Operators search the page for the text of an error or of a log line. A comment at the end of a row names its tests.

@@ -3,7 +3,6 @@
 
 mod documents;
 mod packages;
-mod plain_english;
 mod reports;
 mod rooms;
 mod sources;

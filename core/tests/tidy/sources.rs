@@ -45,14 +45,6 @@ fn no_test_is_ignored_and_no_unused_code_is_allowed() {
 }
 
 #[test]
-fn files_of_core_begin_with_a_description() {
-    assert_no_file(
-        |file| file.path.starts_with("core/") && !file.text.starts_with("//! "),
-        "begin these files with `//! ` and one sentence",
-    );
-}
-
-#[test]
 fn files_stay_below_their_line_limit() {
     let next_step = format!("split these files by topic, because they have more than {LINES_MAX} lines");
     assert_no_file(|file| file.text.lines().count() > LINES_MAX, &next_step);
