@@ -3,6 +3,7 @@
 mod errors;
 
 use crate::contract::{listed, section};
+use harness::pages;
 use harness::{files, prelude::*};
 use std::{collections::BTreeMap, fmt::Write as _, fs, process::Command};
 
@@ -129,10 +130,6 @@ fn the_page_names_a_test_for_every_part_of_the_api() -> Result<()> {
     let page = fs::read_to_string(&path)?;
     let (written_by_hand, _) = page.split_once(MARKER).context("the marker above the tables is missing")?;
     let expected = format!("{written_by_hand}{MARKER}{}", tables()?);
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        return Ok(fs::write(path, expected)?);
-    }
-    let update = "UPDATE_DOCS=1 cargo test --test members contract_page";
-    ensure!(page == expected, "tests/contract.md is out of date: {update}");
+    pages::assert_current(path, &expected);
     Ok(())
 }

@@ -21,6 +21,8 @@ pub mod memory_limit;
 pub mod message;
 pub mod namespace;
 pub mod network;
+#[path = "../../core/tests/support/pages.rs"]
+pub mod pages;
 pub mod ports;
 pub mod process;
 pub mod programs;

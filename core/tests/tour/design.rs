@@ -1,5 +1,6 @@
 //! Checks that the pages in docs/design quote the current traces.
 
+use crate::pages;
 use std::{collections::BTreeMap, fs, path::Path};
 
 /// Marks the code block of a page that quotes a trace, followed by the name of the trace.
@@ -39,13 +40,7 @@ fn design_pages_quote_current_traces() {
     for file in fs::read_dir(core.join("../docs/design")).expect("the pages") {
         let path = file.expect("a page").path();
         let page = fs::read_to_string(&path).expect("text");
-        let expected = with_traces(&page, &traces, &mut quoted);
-        if std::env::var_os("UPDATE_DOCS").is_some() {
-            fs::write(&path, &expected).expect("a writable page");
-        } else {
-            let update = "UPDATE_DOCS=1 cargo test -p quorate-core --test tour";
-            assert!(page == expected, "{} quotes an outdated trace: run {update}", path.display());
-        }
+        pages::assert_current(&path, &with_traces(&page, &traces, &mut quoted));
     }
     assert!(!quoted.is_empty(), "the pages of docs/design are read");
 }

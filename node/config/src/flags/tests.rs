@@ -1,4 +1,7 @@
 use super::*;
+#[path = "../../../../core/tests/support/pages.rs"]
+mod pages;
+
 use crate::Config;
 use std::ffi::OsString;
 
@@ -294,8 +297,5 @@ fn reference_page_lists_every_flag() {
     let page = std::fs::read_to_string(&path).unwrap();
     let (written_by_hand, _) = page.split_once(MARKER).expect("the marker above the tables");
     let expected = format!("{written_by_hand}{MARKER}{}", reference_tables());
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        return std::fs::write(&path, &expected).unwrap();
-    }
-    assert!(page == expected, "docs/reference/flags.md is out of date: UPDATE_DOCS=1 cargo test page");
+    pages::assert_current(path, &expected);
 }

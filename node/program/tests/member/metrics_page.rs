@@ -2,6 +2,7 @@
 //! A metric with labels is exported only after its first event, so this test causes these events.
 
 use crate::{Member, QUORATE};
+use harness::pages;
 use prometheus_client::{encoding::text::encode, registry::Registry};
 use quorate_core::{
     member::SnapshotEvent,
@@ -165,12 +166,5 @@ fn metrics_page_lists_the_metrics_of_a_member() {
         }
     }
     let expected = format!("{before}{BEGIN}{tables}{END}{after}");
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        return fs::write(&path, expected).unwrap();
-    }
-    let changed: Vec<&str> = expected.lines().filter(|line| !page.contains(line)).collect();
-    assert!(
-        page == expected,
-        "docs/reference/metrics.md is out of date: UPDATE_DOCS=1 cargo test page\n{changed:#?}"
-    );
+    pages::assert_current(path, &expected);
 }

@@ -4,6 +4,9 @@
 //! A name is a field of the settings of a member with default flags, or a constant. Constants are read from the sources,
 //! so a limit can stay private, and needs no entry in a list.
 
+#[path = "../../../../core/tests/support/pages.rs"]
+mod pages;
+
 use super::*;
 use crate::startup::recover::machine_limits;
 use quorate_config::memory::{MemoryBudget, PEER_INBOX, SHARES};
@@ -196,14 +199,7 @@ fn limits_page_has_the_values_of_the_code() {
     let path = root().join("docs/reference/limits.md");
     let page = fs::read_to_string(&path).unwrap();
     let expected = with_shares(&with_values(&page));
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        return fs::write(&path, expected).unwrap();
-    }
-    let changed: Vec<&str> = expected.lines().filter(|line| !page.contains(line)).collect();
-    assert!(
-        page == expected,
-        "docs/reference/limits.md is out of date: UPDATE_DOCS=1 cargo test page\n{changed:#?}"
-    );
+    pages::assert_current(path, &expected);
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! Generates the parts of docs/guides/alerts.md that the code knows: the tables of findings and of alarms, and the
 //! quotation of its rules below the heading of each alert.
 
+#[path = "../../../../../core/tests/support/pages.rs"]
+mod pages;
+
 use super::{
     availability::{ELECTIONS_MAX, explain_alarm},
     capacity::{HISTORY_BYTES, HISTORY_VERSIONS, QUOTA_CRITICAL, QUOTA_WARNING},
@@ -28,14 +31,7 @@ fn alerts_page_has_the_findings_alarms_and_rules_of_the_code() {
     let expected = with_table(&page, "| finding | condition | critical |", findings());
     let expected = with_table(&expected, "| alarm | cause and effect | next step |", alarms());
     let expected = with_rules(&expected, &rules);
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        return fs::write(&path, expected).unwrap();
-    }
-    let changed: Vec<&str> = expected.lines().filter(|line| !page.contains(line)).collect();
-    assert!(
-        page == expected,
-        "docs/guides/alerts.md is out of date: UPDATE_DOCS=1 cargo test page\n{changed:#?}"
-    );
+    pages::assert_current(path, &expected);
 }
 
 fn with_table(page: &str, head: &str, rows: impl Iterator<Item = [String; 3]>) -> String {
