@@ -21,7 +21,6 @@ pub mod proto;
 mod runtime;
 mod server_context;
 mod service;
-pub mod url;
 
 pub use api::console::{
     CONSOLE_ENDPOINTS,
@@ -34,7 +33,7 @@ pub use api::grpc::{ResponseBody, Routes};
 pub use api::http::middleware::handle_http;
 pub use api::ops::metrics::prometheus_text;
 pub use api::v2::direct::V2Keys;
-pub use auth::tokens::{JsonTokens, SignMethod, TOKEN_KEY_BYTES};
+pub use auth::tokens::{JsonTokens, TOKEN_KEY_BYTES};
 pub use limits::connection::{Connection, Origin, remote_addr};
 pub use observe::audit::AuditLog;
 pub use observe::events::{FailedLogin, LogControl, ServerEvent};
@@ -50,10 +49,8 @@ pub use observe::observations::{
     symptoms::{BackupHealth, ExpiringCertificate},
 };
 pub use observe::spans::{FindSync, SpanSource};
-pub use options::{
-    METADATA_BYTES, Options, SNAPSHOTS_MAX, STREAM_BYTES, Versions, cors::Cors, hosts::Hosts,
-    v2_access::V2Access,
-};
+pub use options::{METADATA_BYTES, Options, SNAPSHOTS_MAX, STREAM_BYTES, Versions};
+pub use quorate_options::{Cors, Hosts, SignMethod, V2Access, url};
 pub use runtime::Runtime;
 pub use server_context::ServerContext;
 pub use service::ETCD_RELEASE;

@@ -1,13 +1,7 @@
 //! The configurable options of the client API, and its constant limits.
 
-pub(crate) mod cors;
-pub(crate) mod hosts;
-pub(crate) mod v2_access;
-
-use cors::Cors;
-use hosts::Hosts;
+use quorate_options::{Cors, Hosts, V2Access};
 use std::{collections::BTreeMap, time::Duration};
-use v2_access::V2Access;
 
 /// Bytes by which a received message may exceed [`Options::max_request_bytes`].
 pub const RECEIVE_OVERHEAD_BYTES: usize = 512 << 10;

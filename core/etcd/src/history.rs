@@ -240,7 +240,10 @@ mod tests {
         record.encode(&mut file);
         assert_eq!(HistoryRecord::decode(&file), Ok((record, file.len())));
         for at in 0..file.len() {
-            assert!(matches!(HistoryRecord::decode(&file[..at]), Err(FrameError::Short { .. })), "{at} bytes");
+            assert!(
+                matches!(HistoryRecord::decode(&file[..at]), Err(FrameError::Short { .. })),
+                "{at} bytes"
+            );
             let mut changed = file.clone();
             changed[at] ^= 1;
             assert!(HistoryRecord::decode(&changed).is_err(), "byte {at}");

@@ -58,6 +58,7 @@ fn product() -> impl Iterator<Item = Text> {
         "core",
         "core/etcd",
         "web",
+        "web/options",
         "node",
         "node/client",
         "node/config",

@@ -19,8 +19,10 @@ const CORE_DEPENDENCIES: [&str; 11] = [
 ];
 
 /// Each package with the packages that it must not depend on, directly or indirectly. The checker of
-/// histories stays independent of the product, and the product is built without the simulator.
-const UNREACHABLE: [(&str, &[&str]); 6] = [
+/// histories stays independent of the product, and the product is built without the simulator. The flags do not
+/// wait for `web` in a build.
+const UNREACHABLE: [(&str, &[&str]); 7] = [
+    ("quorate-config", &["quorate-web"]),
     ("quorate-checker", &["quorate-core", "quorate-web", "quorate-node", "madsim"]),
     ("quorate-core", &["quorate-web", "quorate-node", "madsim", "tokio"]),
     ("quorate-web", &["quorate-node", "madsim", "quorate-checker"]),

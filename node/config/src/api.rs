@@ -8,8 +8,8 @@ use crate::{
 };
 use clap::Args;
 use quorate_core::command::COMMAND_BYTES;
-use quorate_web::url::Url;
-use quorate_web::{Cors, Hosts, V2Access};
+use quorate_options::url::Url;
+use quorate_options::{Cors, Hosts, V2Access};
 use std::{collections::BTreeSet, time::Duration};
 
 /// Upper bound of `--max-request-bytes`. All members must be able to receive a request that one member

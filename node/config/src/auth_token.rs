@@ -2,7 +2,7 @@
 
 use super::notation::{ValueError, parse_duration, seconds};
 use clap::Args;
-use quorate_web::SignMethod;
+use quorate_options::SignMethod;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 /// The validity of a JSON web token without the option `ttl`.

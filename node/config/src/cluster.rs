@@ -8,7 +8,7 @@ use super::{
 use crate::resolve::lead_to_same;
 use anyhow::{Result, ensure};
 use clap::Args;
-use quorate_web::url::{NO_UNIX_PEERS, Url};
+use quorate_options::url::{NO_UNIX_PEERS, Url};
 use std::{collections::BTreeMap, path::PathBuf};
 
 /// Upper bound of `--election-timeout`, as in etcd.

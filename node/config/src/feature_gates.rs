@@ -2,7 +2,7 @@
 //! the other gated features of etcd, some are always on, and the rest do not exist here.
 
 use super::notation::{ValueError, boolean};
-use quorate_web::url::{Address, Url};
+use quorate_options::url::{Address, Url};
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// The feature gates of etcd 3.7 with their stage, and whether Quorate always has the feature.

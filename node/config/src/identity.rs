@@ -4,7 +4,7 @@ use super::cluster::InitialClusterError;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 pub use quorate_core::cluster::joining::Place;
 use quorate_core::types::{ClusterId, MemberId, Revision};
-use quorate_web::url::Url;
+use quorate_options::url::Url;
 use std::{collections::BTreeMap, time::Duration};
 
 /// The id of a first member: a hash of its sorted peer URLs and the cluster token.

@@ -51,8 +51,8 @@ use help::Commands;
 use identity::Founding;
 use memory::MemoryBudget;
 use quorate_core::member::Retention;
-use quorate_web::url::{NO_UNIX_PEERS, Url};
-use quorate_web::{Cors, Hosts, V2Access};
+use quorate_options::url::{NO_UNIX_PEERS, Url};
+use quorate_options::{Cors, Hosts, V2Access};
 use std::{
     collections::BTreeMap,
     env,

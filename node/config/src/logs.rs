@@ -7,7 +7,7 @@ use super::{
 };
 use anyhow::{Result, ensure};
 use clap::Args;
-use quorate_web::url::Url;
+use quorate_options::url::Url;
 use serde_json::Value;
 use std::{path::PathBuf, time::Duration};
 use tracing::Level;

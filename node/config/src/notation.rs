@@ -1,6 +1,6 @@
 //! Parsers for the values that several flags have. They accept the notation of Go.
 
-use quorate_web::url::Url;
+use quorate_options::url::Url;
 use std::{convert::Infallible, time::Duration};
 
 // With a plain `Vec`, clap would expect one flag for each item instead of one comma-separated value.

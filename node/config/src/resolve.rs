@@ -1,7 +1,7 @@
 //! Compares URLs by the addresses of their hosts.
 
 use crate::dns;
-use quorate_web::url::{Address, Url};
+use quorate_options::url::{Address, Url};
 use std::{collections::BTreeSet, net::IpAddr};
 
 /// Whether two lists of URLs lead to the same addresses, as etcd compares them: a host name equals its

@@ -7,7 +7,7 @@ use super::{
 };
 use anyhow::{Result, bail};
 use clap::Args;
-use quorate_web::url::{Address, Url};
+use quorate_options::url::{Address, Url};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite, crypto::aws_lc_rs};
 

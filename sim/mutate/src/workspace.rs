@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// The sources of the simulator, the tests that mutants name and the simulated recipes, besides the manifest and the lock
 /// file of the workspace.
-const COPIED: [&str; 21] = [
+const COPIED: [&str; 22] = [
     "core/Cargo.toml",
     "core/benches",
     "core/etcd",
@@ -35,6 +35,7 @@ const COPIED: [&str; 21] = [
     "web/Cargo.toml",
     "web/build.rs",
     "web/console",
+    "web/options",
     "web/proto",
     "web/src",
 ];

@@ -6,7 +6,6 @@ mod keys;
 pub(crate) mod simple;
 
 pub use json::JsonTokens;
-pub use keys::SignMethod;
 
 use crate::{api_error::ApiError, server_context::ServerContext, service::Call};
 use quorate_core::{

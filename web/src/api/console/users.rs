@@ -6,10 +6,10 @@ use super::{
     login::is_diagnosis_only,
 };
 use crate::{
+    Cors, V2Access,
     backend::Backend,
     limits::permit::WithPermit,
     observe::{audit::subject::audited, observations::json::HexId},
-    options::{cors::Cors, v2_access::V2Access},
     service::{Call, Service},
 };
 use quorate_core::kv::auth::{Auth, AuthError, Caller, Permission, PermissionKind, ROOT, User};

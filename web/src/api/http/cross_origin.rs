@@ -1,7 +1,7 @@
 //! Recognises requests that a page of another site has made a browser send (cross-site request forgery).
 //! A browser sends some of them without asking the server first, so the server must reject them itself.
 
-use crate::options::cors::Cors;
+use crate::{Cors, api::http::cors::is_listed};
 use actix_web::http::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 
 /// Whether the request comes from a page of another origin, and `--cors` does not list that origin. `*` lists
@@ -13,7 +13,7 @@ pub(crate) fn is_unlisted(headers: &HeaderMap, cors: &Cors) -> bool {
         Some(site) => site != "same-origin" && site != "none",
         None => origin.is_some_and(|origin| !is_same_origin(origin, headers.get(HOST))),
     };
-    is_foreign && !origin.is_some_and(|origin| cors.lists(origin))
+    is_foreign && !origin.is_some_and(|origin| is_listed(origin, cors))
 }
 
 /// Whether a page was loaded from this endpoint (RFC 6454: scheme, host and port).

@@ -2,14 +2,11 @@
 //! clients of HTTP/1.0.
 
 use crate::{
-    api::http::{cross_origin, gateway::error_response, plain_text::text},
+    Cors, Hosts,
+    api::http::{cors, cross_origin, gateway::error_response, plain_text::text},
     api_error::ApiError,
     limits::connection::Connection,
-    options::{
-        Options,
-        cors::{self, Cors},
-        hosts::Hosts,
-    },
+    options::Options,
 };
 use actix_web::{
     Error, HttpResponse,
@@ -69,7 +66,7 @@ where
     let skips_host_check = request.conn_data::<Connection>().is_some_and(|of| of.origin().skips_host_check);
     let is_early = request.conn_data::<Connection>().is_some_and(|of| of.origin().is_early);
     let (allowed, result) = if skips_host_check || allows_host(options, &request, host) {
-        let allowed = options.cors.allowed(request.headers());
+        let allowed = cors::allowed_origin(request.headers(), &options.cors);
         let result = if request.method() == Method::OPTIONS {
             Err((request, HttpResponse::Ok().finish()))
         } else if is_forged(options, &request) {
@@ -130,7 +127,8 @@ fn allows_host(options: &Options, request: &ServiceRequest, host: &str) -> bool 
     let may_be_page = match headers.get(ORIGIN) {
         // Libraries for WebSocket send an origin, too.
         Some(origin) => {
-            !options.cors.lists(origin) && (!request.head().upgrade() || cors::is_browser(headers))
+            !cors::is_listed(origin, &options.cors)
+                && (!request.head().upgrade() || cors::is_browser(headers))
         }
         // Scrapers call a member by any name. A page can change this header, but cannot remove it (Fetch standard,
         // "fetch"), and scrapers send none.

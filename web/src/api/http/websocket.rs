@@ -6,10 +6,7 @@
 //! body, and responses are read at the speed of the client.
 
 use crate::{
-    api::http::cross_origin,
-    limits::connection::Connection,
-    options::{Options, cors::Cors},
-    runtime::sleep,
+    Cors, api::http::cross_origin, limits::connection::Connection, options::Options, runtime::sleep,
 };
 use actix_web::{
     FromRequest as _, HttpRequest, HttpResponse,

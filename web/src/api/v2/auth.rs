@@ -1,6 +1,7 @@
 //! `/v2/auth/...`: users and roles; and the authentication of all v2 requests by HTTP Basic.
 
 use crate::{
+    V2Access,
     api::{
         http::plain_text::{method_not_allowed, text},
         http::request_body::Body,
@@ -16,7 +17,6 @@ use crate::{
     backend::Backend,
     limits::connection::Connection,
     observe::events::WRONG_LOGIN,
-    options::v2_access::V2Access,
     service::{Call, Service},
 };
 use actix_web::{

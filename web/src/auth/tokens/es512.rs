@@ -8,7 +8,7 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-pub(super) const NAME: &str = "ES512";
+const NAME: &str = "ES512";
 
 pub(super) fn encode(claims: &Value, key: &EcdsaKeyPair) -> Option<String> {
     let header = json!({ "typ": "JWT", "alg": NAME });

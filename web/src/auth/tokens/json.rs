@@ -4,11 +4,7 @@
 //! A wall clock that goes back would revive expired tokens. So a further claim has the expiry on the clock that simple
 //! tokens use, which never goes back while its member runs.
 
-use crate::{
-    api_error::ApiError,
-    auth::tokens::keys::{Keys, SignMethod},
-    runtime::wall_time,
-};
+use crate::{SignMethod, api_error::ApiError, auth::tokens::keys::Keys, runtime::wall_time};
 use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use quorate_core::{
     kv::auth::AuthRevision,

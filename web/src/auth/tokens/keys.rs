@@ -13,49 +13,16 @@ use aws_lc_rs::{
 };
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use pem::Pem;
+use quorate_options::SignMethod;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::{error::Error, fmt, str::FromStr};
+use std::error::Error;
 use x509_parser::{parse_x509_certificate, prelude::FromDer as _, x509::SubjectPublicKeyInfo};
 
 /// Maximum number of public keys in a file. Each of them is tried for a token that is not remembered.
 const PUBLIC_KEYS_MAX: usize = 8;
 /// Minimum length of an RSA key.
 const RSA_BYTES_MIN: usize = 2_048 / 8;
-
-/// Signature algorithm (RFC 7518, section 3.1).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SignMethod(Method);
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Method {
-    Library(Algorithm),
-    Es512,
-}
-
-impl FromStr for SignMethod {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        match name.parse() {
-            Ok(algorithm) => Ok(Self(Method::Library(algorithm))),
-            Err(_) if name == es512::NAME => Ok(Self(Method::Es512)),
-            Err(_) => Err(format!(
-                "invalid auth signature method {name:?}: sign-method must be one of RS256, RS384, RS512, \
-                 PS256, PS384, PS512, ES256, ES384, ES512, EdDSA, HS256, HS384 or HS512"
-            )),
-        }
-    }
-}
-
-impl fmt::Display for SignMethod {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Method::Library(algorithm) => write!(f, "{algorithm:?}"),
-            Method::Es512 => f.write_str(es512::NAME),
-        }
-    }
-}
 
 /// The keys that tokens are signed and checked with.
 pub(super) struct Keys {
@@ -79,8 +46,8 @@ type Public = Vec<u8>;
 impl Keys {
     /// `private` and `public` are the contents of the key files, or empty if there is no such file.
     pub fn read(method: SignMethod, private: &[u8], public: &[u8]) -> Result<Self, String> {
-        let kind = match method.0 {
-            Method::Library(Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) => {
+        let kind = match method {
+            SignMethod::Library(Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) => {
                 let missing = |_| format!("missing key data: {method} needs a secret in priv-key");
                 return Ok(Self {
                     method,
@@ -88,11 +55,11 @@ impl Keys {
                     checking: vec![DecodingKey::from_secret(private).map_err(missing)?],
                 });
             }
-            Method::Library(Algorithm::ES256) => Kind::Curve(&ECDSA_P256_SHA256_FIXED_SIGNING),
-            Method::Library(Algorithm::ES384) => Kind::Curve(&ECDSA_P384_SHA384_FIXED_SIGNING),
-            Method::Es512 => Kind::Curve(&ECDSA_P521_SHA512_FIXED_SIGNING),
-            Method::Library(Algorithm::EdDSA) => Kind::Edwards,
-            Method::Library(_) => Kind::Rsa,
+            SignMethod::Library(Algorithm::ES256) => Kind::Curve(&ECDSA_P256_SHA256_FIXED_SIGNING),
+            SignMethod::Library(Algorithm::ES384) => Kind::Curve(&ECDSA_P384_SHA384_FIXED_SIGNING),
+            SignMethod::Es512 => Kind::Curve(&ECDSA_P521_SHA512_FIXED_SIGNING),
+            SignMethod::Library(Algorithm::EdDSA) => Kind::Edwards,
+            SignMethod::Library(_) => Kind::Rsa,
         };
         let pair = (!private.is_empty()).then(|| kind.pair(private)).transpose().map_err(|why| {
             format!("priv-key must contain a private key for {method} in PEM format: {why}")
@@ -125,9 +92,9 @@ impl Keys {
     /// Returns a token, or `None` without a private key.
     pub fn sign(&self, claims: &Value) -> Option<String> {
         let key = self.signing.as_ref()?;
-        let token = match self.method.0 {
-            Method::Library(algorithm) => jsonwebtoken::encode(&Header::new(algorithm), claims, key).ok(),
-            Method::Es512 => EcdsaKeyPair::from_pkcs8(&ECDSA_P521_SHA512_FIXED_SIGNING, key.as_bytes())
+        let token = match self.method {
+            SignMethod::Library(algorithm) => jsonwebtoken::encode(&Header::new(algorithm), claims, key).ok(),
+            SignMethod::Es512 => EcdsaKeyPair::from_pkcs8(&ECDSA_P521_SHA512_FIXED_SIGNING, key.as_bytes())
                 .ok()
                 .and_then(|pair| es512::encode(claims, &pair)),
         };
@@ -137,7 +104,7 @@ impl Keys {
     /// Returns the claims of a token with a valid signature. The caller checks them, also the expiry.
     pub fn verify<T: DeserializeOwned>(&self, token: &str) -> Option<T> {
         let mut keys = self.checking.iter();
-        let Method::Library(algorithm) = self.method.0 else {
+        let SignMethod::Library(algorithm) = self.method else {
             return keys.find_map(|key| es512::decode(token, key.try_get_as_bytes().ok()?));
         };
         let mut validation = Validation::new(algorithm);
