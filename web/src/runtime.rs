@@ -12,7 +12,9 @@ use futures::{
     future::{BoxFuture, Either, select},
 };
 use std::{
+    any::Any,
     cell::Cell,
+    marker::PhantomData,
     num::NonZero,
     pin::Pin,
     task::{Context, Poll, ready},
@@ -46,7 +48,7 @@ impl Runtime {
         REPLACEMENT.set(Some(self));
     }
 
-    fn start<T: Send + 'static>(self, work: BoxFuture<'static, T>) -> Task<T> {
+    fn start(self, work: BoxFuture<'static, AnyResult>) -> AnyTask {
         let (mut owner, result) = oneshot::channel();
         (self.spawn)(Box::pin(async move {
             let done = tokio::select! {
@@ -56,7 +58,7 @@ impl Runtime {
             };
             let _ = owner.send(done);
         }));
-        Task::Replaced(result)
+        AnyTask::Replaced(result)
     }
 
     fn sleep_until(self, deadline: Instant) -> BoxFuture<'static, ()> {
@@ -66,17 +68,48 @@ impl Runtime {
 
 /// The result of a task. Dropping it aborts the task.
 #[derive(Debug)]
-pub(crate) enum Task<T> {
-    Tokio(AbortOnDropHandle<T>),
-    Replaced(oneshot::Receiver<T>),
+pub(crate) struct Task<T>(AnyTask, PhantomData<fn() -> T>);
+
+impl<T: 'static> Future for Task<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        self.0.poll_unpin(context).map(|result| *result.downcast().expect("the work returns this type"))
+    }
+}
+
+/// The compiler generates tokio's code for tasks anew for each type of work and of result. The handlers have dozens
+/// of such types, so they all reach tokio in a box.
+type AnyResult = Box<dyn Any + Send>;
+
+#[derive(Debug)]
+enum AnyTask {
+    Tokio(AbortOnDropHandle<AnyResult>),
+    Replaced(oneshot::Receiver<AnyResult>),
     /// The runtime is ending, and drops the owner, too.
     Lost,
 }
 
-impl<T> Future for Task<T> {
-    type Output = T;
+impl AnyTask {
+    fn start(work: BoxFuture<'static, AnyResult>) -> Self {
+        match REPLACEMENT.get() {
+            None => Self::Tokio(AbortOnDropHandle::new(tokio::spawn(work))),
+            Some(runtime) => runtime.start(work),
+        }
+    }
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+    fn start_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> Self {
+        match REPLACEMENT.get() {
+            None => Self::Tokio(AbortOnDropHandle::new(tokio::task::spawn_blocking(work))),
+            Some(runtime) => runtime.start(Box::pin(async move { work() })),
+        }
+    }
+}
+
+impl Future for AnyTask {
+    type Output = AnyResult;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<AnyResult> {
         let result = match &mut *self {
             Self::Tokio(task) => match ready!(task.poll_unpin(context)).map_err(JoinError::try_into_panic) {
                 Err(Ok(panic)) => std::panic::resume_unwind(panic),
@@ -131,18 +164,12 @@ pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) {
 }
 
 pub(crate) fn spawn_owned<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Task<T> {
-    match REPLACEMENT.get() {
-        None => Task::Tokio(AbortOnDropHandle::new(tokio::spawn(work))),
-        Some(runtime) => runtime.start(Box::pin(work)),
-    }
+    Task(AnyTask::start(Box::pin(work.map(|result| Box::new(result) as AnyResult))), PhantomData)
 }
 
 /// Once the work has begun, it cannot be aborted.
 pub(crate) fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
-    match REPLACEMENT.get() {
-        None => Task::Tokio(AbortOnDropHandle::new(tokio::task::spawn_blocking(work))),
-        Some(runtime) => runtime.start(Box::pin(async move { work() })),
-    }
+    Task(AnyTask::start_blocking(Box::new(move || Box::new(work()) as AnyResult)), PhantomData)
 }
 
 /// The number of threads that can run at once.

@@ -3,7 +3,7 @@
 
 use super::{Channel, Client};
 use crate::failure::{BAD_CONNECTION, FAILED, Failure};
-use futures::future::join_all;
+use futures::{FutureExt as _, future::{LocalBoxFuture, join_all}};
 use prost::Message;
 use quorate_client::transport::{self, NO_LEADER};
 use quorate_node::client::{IS_LEARNER, cause};
@@ -56,7 +56,23 @@ impl Client {
         request: Q,
         send: impl AsyncFn(Channel, Q) -> Result<T, Status>,
     ) -> Result<T, Failure> {
-        let bytes = request.encoded_len();
+        let response = Cell::new(None);
+        let (request, send, received) = (&request, &send, &response);
+        let send = |channel| {
+            let sending = async move { send(channel, request.clone()).await.map(|of| received.set(Some(of))) };
+            sending.boxed_local()
+        };
+        self.send_with_failover(effect, request.encoded_len(), &send).await?;
+        Ok(response.take().expect("the last attempt has succeeded"))
+    }
+
+    /// Knows no type of a message, so that it is compiled once instead of for each RPC.
+    async fn send_with_failover<'a>(
+        &self,
+        effect: Effect,
+        bytes: usize,
+        send: &dyn Fn(Channel) -> LocalBoxFuture<'a, Result<(), Status>>,
+    ) -> Result<(), Failure> {
         if let Some(limit) = self.connection.max_request_bytes.filter(|limit| (1..bytes).contains(limit)) {
             let text = format!("the request has {bytes} bytes: raise --max-request-bytes={limit}");
             return Err(Failure::new(FAILED, text));
@@ -66,7 +82,7 @@ impl Client {
         let mut last_error = String::new();
         let attempt = async |channel: Channel| {
             is_sent.set(true);
-            Box::pin(send(channel, request.clone())).await
+            send(channel).await
         };
         let allow_retry = |status: Status, number: usize| {
             let is_final = if status.message() == IS_LEARNER {
@@ -92,7 +108,7 @@ impl Client {
         };
         let ended = timeout(limit, Box::pin(self.repeat(probe, attempt, allow_retry))).await;
         let (mut text, is_unknown) = match ended {
-            Ok(Ok(response)) => return Ok(response),
+            Ok(Ok(())) => return Ok(()),
             Ok(Err(status)) => (cause(&status), status.source().is_some()),
             Err(_) => (format!("{TIMED_OUT} after {limit:?} (--command-timeout){last_error}"), true),
         };
