@@ -10,10 +10,17 @@ use quorate_tools::output;
 use std::process::ExitCode;
 use tikv_jemallocator::Jemalloc;
 
-/// Rows and requests are allocated on one thread and freed on another. jemalloc returns such memory to the
-/// system; its settings are in `.cargo/config.toml`.
+/// Rows and requests are allocated on one thread and freed on another. jemalloc returns such memory to the system.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
+
+/// jemalloc reads its settings from this C string (jemalloc(3), "Tuning"). A background thread returns freed memory to
+/// the system within a second. With few arenas, one thread can reuse what another has freed. The settings are not in
+/// `.cargo/config.toml`, because `cargo install --git` does not read that file.
+#[expect(unsafe_code, reason = "jemalloc declares this symbol as a weak pointer, for the program to replace")]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static ALLOCATOR_SETTINGS: &u8 =
+    &c"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:4".to_bytes_with_nul()[0];
 
 fn main() -> ExitCode {
     stop_on_panic();
