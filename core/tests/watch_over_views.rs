@@ -1,11 +1,8 @@
 //! Tests watches on a real store that is written, persisted, compacted and cleaned meanwhile. The events of
 //! each watch, from memory or from disk, are compared with a plain list of all changes.
 
-#[path = "support/rows.rs"]
-mod rows;
-#[path = "support/seeds.rs"]
-mod seeds;
-
+use crate::rows::count;
+use crate::seeds::seeds;
 use bytes::Bytes;
 use quorate_core::command::{Command, Compact, DeleteRange, Op, Put, Txn, encode_command};
 use quorate_core::consensus::{Configuration, Entry, Payload};
@@ -21,8 +18,6 @@ use quorate_core::watch::{Canceled, Hub, HubEffect, HubInput, HubLimits, WatchEv
 use quorate_testkit::MemoryStore;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
-use rows::count;
-use seeds::seeds;
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,

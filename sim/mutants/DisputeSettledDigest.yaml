@@ -2,7 +2,7 @@
 # others kept its wrong digest, while newer ones replaced those of the quorum that had refuted it. The wrong digest
 # then looked like an open dispute.
 harm: The old digest of a repaired member that is down raises the CORRUPT alarm, although all states are right.
-test: digests::the_old_digest_of_a_repaired_member_raises_no_alarm
+test: properties::digests::the_old_digest_of_a_repaired_member_raises_no_alarm
 changes:
   - file: core/src/member/agreement.rs
     old: '!is_settled(*of)'

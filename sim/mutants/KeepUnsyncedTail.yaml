@@ -3,7 +3,7 @@
 harm: >-
   After a restart the unsynced tail of the WAL is synced but not written again, although a failed sync may
   have lost it.
-test: wal::crashes_lose_no_durable_record
+test: properties::wal::crashes_lose_no_durable_record
 changes:
   - file: core/src/wal/recovery.rs
     after: let tails =

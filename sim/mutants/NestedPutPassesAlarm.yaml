@@ -1,5 +1,5 @@
 harm: "A transaction with a put in its failure branch or in a nested one passes the NOSPACE alarm."
-test: store::alarms_reject_writes_at_any_depth_of_a_txn
+test: properties::store::alarms_reject_writes_at_any_depth_of_a_txn
 changes:
   - file: core/src/machine/apply.rs
     after: "Command::Txn(txn) =>"

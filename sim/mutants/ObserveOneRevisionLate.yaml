@@ -1,5 +1,5 @@
 harm: "An observer misses a change of the leader that directly follows its query."
-test: elections::an_observer_sees_a_change_right_after_its_query
+test: properties::elections::an_observer_sees_a_change_right_after_its_query
 changes:
   - file: core/src/kv/lock_queue/observation.rs
     after: "self.follow(leader.as_ref(),"

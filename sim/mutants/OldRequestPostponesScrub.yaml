@@ -1,5 +1,5 @@
 harm: A member that is stuck far behind keeps the other members from reading their newer keys back.
-test: scrubs::a_member_far_behind_suppresses_no_scrub
+test: properties::scrubs::a_member_far_behind_suppresses_no_scrub
 changes:
   - file: core/src/member/state_half/agreement.rs
     old: self.scrubber.covers_due_keys()

@@ -1,5 +1,5 @@
 harm: A member that cannot apply an entry panics, and does not report the reason.
-test: failed_reads::a_failed_read_in_the_middle_of_a_txn_is_reported
+test: properties::failed_reads::a_failed_read_in_the_middle_of_a_txn_is_reported
 changes:
   - file: core/src/member/state_half.rs
     old: self.machine.has_failed()

@@ -1,5 +1,5 @@
 harm: "A watch loses an event if it joins a group that reads older history."
-test: watches::overlapping_watches_get_each_event_once
+test: properties::watches::overlapping_watches_get_each_event_once
 changes:
   - file: core/src/watch/hub.rs
     old: "into.add(&interest, member, next_revision);"

@@ -1,5 +1,5 @@
 harm: A member refuses to start after a write that a power failure has torn.
-test: wal::crashes_lose_no_durable_record
+test: properties::wal::crashes_lose_no_durable_record
 changes:
   - file: core/src/wal/recovery.rs
     after: let torn = self.scan_ends();

@@ -46,7 +46,7 @@ pub fn main(mutants: Option<&Mutants>) -> ExitCode {
     })
 }
 
-fn execute(arguments: &Arguments, mutants: Option<&Mutants>) -> Result<u8, String> {
+pub(crate) fn execute(arguments: &Arguments, mutants: Option<&Mutants>) -> Result<u8, String> {
     let mutants = || {
         mutants.ok_or_else(|| format!("this build has no mutants: give the same arguments to `{COMMAND}`"))
     };

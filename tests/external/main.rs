@@ -2,6 +2,7 @@
 //! that it needs is missing.
 
 mod backup;
+mod browser;
 mod clients;
 mod compare;
 mod config_files;

@@ -15,6 +15,7 @@ mod logs;
 mod member_certificates;
 mod old_disks;
 mod peer_port;
+mod process;
 mod quotas;
 mod secured;
 mod start;

@@ -16,5 +16,4 @@ mod slow_disks;
 mod snapshots;
 mod syncs;
 mod tracing;
-mod upgrade;
 mod watch;

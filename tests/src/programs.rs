@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use std::{
+    ffi::OsStr,
     fs::{self, File},
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -156,13 +157,18 @@ pub fn output(command: &mut Command) -> Result<String> {
     Ok(stdout.into_owned())
 }
 
-/// A cargo command without the variables that describe this package: some build scripts would see them as
-/// changes, and every build would invalidate the one before.
+/// A cargo command that does not invalidate other builds.
 pub fn cargo() -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    outside_of_cargo(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+}
+
+/// A command without the variables that describe this package: some build scripts would see them as
+/// changes, and every build would invalidate the one before.
+pub fn outside_of_cargo(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let said = name.to_string_lossy();
-        if said.starts_with("CARGO_PKG_") || said.starts_with("CARGO_MANIFEST_") {
+        if said.starts_with("CARGO_PKG_") || said.starts_with("CARGO_MANIFEST_") || said == "OUT_DIR" {
             command.env_remove(&name);
         }
     }

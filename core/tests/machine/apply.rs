@@ -1,7 +1,7 @@
 //! Tests how committed entries are applied.
 
-use crate::member::{Member, delete, get, has_row, key, limits, put, reply, settings, then};
-use crate::model::Model;
+use crate::machine::member::{Member, delete, get, has_row, key, limits, put, reply, settings, then};
+use crate::machine::model::Model;
 use crate::rows::count;
 use bytes::Bytes;
 use quorate_core::command::{

@@ -1,6 +1,6 @@
 //! Tests users, roles and permissions in the state machine.
 
-use crate::member::{Member, delete, get, limits, put, settings, then};
+use crate::machine::member::{Member, delete, get, limits, put, settings, then};
 use quorate_core::command::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, LeaseGrant, LeaseRevoke, Op, Put, Reply,
     RequestError, Txn,

@@ -1,6 +1,6 @@
 //! A snapshot contains all data that clients can read. A member that starts from it returns the same data.
 
-use crate::member::{Member, delete, limits, put, settings};
+use crate::machine::member::{Member, delete, limits, put, settings};
 use bytes::Bytes;
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, Compact, LeaseGrant, LeaseRevoke, MemberAttributes, Op, Put,

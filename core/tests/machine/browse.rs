@@ -1,7 +1,7 @@
 //! Tests the reads of the web console against plain ranges.
 
-use crate::auth::guarded;
-use crate::member::{Member, delete, put, then};
+use crate::machine::auth::guarded;
+use crate::machine::member::{Member, delete, put, then};
 use crate::seeds::seeds;
 use bytes::Bytes;
 use quorate_core::command::{Command, Compact, LeaseGrant, Op, Put, Range, RequestError};

@@ -1,6 +1,6 @@
 //! Tests compaction, and hashes of compacted states.
 
-use crate::member::{Member, delete, limits, member_with_keys, put, settings};
+use crate::machine::member::{Member, delete, limits, member_with_keys, put, settings};
 use crate::rows::count;
 use quorate_core::command::{Command, Compact, RequestError};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput};

@@ -1,6 +1,6 @@
 //! Logs of 0.1.0-rc.1 have confirmations, and members may replay them under different releases.
 
-use crate::member::Member;
+use crate::machine::member::Member;
 use quorate_core::command::{Command, ConfirmedLog, RequestError};
 use quorate_core::types::{LogId, LogIndex, MemberId};
 

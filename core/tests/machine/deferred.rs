@@ -1,6 +1,6 @@
 //! Tests the ranges of a write that are too long to evaluate while other writes wait.
 
-use crate::member::{Member, delete, put};
+use crate::machine::member::{Member, delete, put};
 use quorate_core::command::{Command, Compact, Op, OpReply, Range, SortOrder, SortTarget, Txn};
 use quorate_core::kv::mvcc::{Meter, at_once};
 use quorate_core::types::{KeyRange, Revision};

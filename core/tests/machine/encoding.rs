@@ -1,6 +1,6 @@
 //! Tests the stored bytes of commands and small rows.
 
-use crate::member::{Member, delete, get, hex, key, limits, put, then};
+use crate::machine::member::{Member, delete, get, hex, key, limits, put, then};
 use bytes::Bytes;
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange,

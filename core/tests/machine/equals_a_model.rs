@@ -1,9 +1,9 @@
 //! Compares the state machine with a model over a million random operations, while batches are persisted,
 //! compacted, evicted and replayed.
 
-use crate::backup::check_saved;
-use crate::member::{has_row, limits, previous};
-use crate::model::{Instant, Model};
+use crate::machine::backup::check_saved;
+use crate::machine::member::{has_row, limits, previous};
+use crate::machine::model::{Instant, Model};
 use crate::rows::count;
 use crate::seeds::seeds;
 use bytes::Bytes;

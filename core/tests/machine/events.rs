@@ -1,6 +1,6 @@
 //! Tests the events that views return for watches.
 
-use crate::member::{Member, delete, key, previous, put, then};
+use crate::machine::member::{Member, delete, key, previous, put, then};
 use quorate_core::command::{BumpRevision, Command, Compact, DeleteRange, Op};
 use quorate_core::consensus::Payload;
 use quorate_core::kv::mvcc::{Event, EventKind};

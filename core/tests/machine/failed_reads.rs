@@ -1,6 +1,6 @@
 //! Tests failed reads from the state store.
 
-use crate::member::previous;
+use crate::machine::member::previous;
 use bytes::Bytes;
 use quorate_core::command::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, Op, Put, Range, RequestError, Txn,
@@ -109,9 +109,11 @@ fn a_failed_read_in_apply_stops_the_member_without_effect() {
 #[test]
 fn a_damaged_row_fails_only_the_scans_that_reach_it() {
     for damaged in [2, 3, 33, 34, 35, 101] {
-        let mut member = crate::member::Member::new(10);
+        let mut member = crate::machine::member::Member::new(10);
         for number in 0..100 {
-            member.apply(&Command::Put(crate::member::put(&format!("k{}", number * 37 % 100), "v"))).unwrap();
+            member
+                .apply(&Command::Put(crate::machine::member::put(&format!("k{}", number * 37 % 100), "v")))
+                .unwrap();
         }
         let key = revision_key(RevisionId { main: Revision(damaged), sub: 0 });
         let (_, last_batch) = member.commits.last_mut().unwrap();

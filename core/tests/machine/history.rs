@@ -1,7 +1,7 @@
 //! Every revision can be restored from a snapshot and the changes around it.
 
-use crate::backup::{File, destination, everything, save};
-use crate::member::{Member, delete, limits, put, settings};
+use crate::machine::backup::{File, destination, everything, save};
+use crate::machine::member::{Member, delete, limits, put, settings};
 use crate::seeds::seeds;
 use bytes::Bytes;
 use quorate_core::command::{Command, Compact, LeaseGrant, LeaseRevoke, Op, Put, Txn};

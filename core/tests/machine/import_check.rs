@@ -1,8 +1,8 @@
 //! Members that start from files compare their content once. They may have replayed different entries of
 //! etcd.
 
-use crate::backup::{destination, import, save};
-use crate::member::{Member, limits, put, settings};
+use crate::machine::backup::{destination, import, save};
+use crate::machine::member::{Member, limits, put, settings};
 use quorate_core::command::{Command, ImportStep, LeaseGrant, Put, encode_for};
 use quorate_core::consensus::{Configuration, Payload};
 use quorate_core::kv::auth::{AuthChange, AuthRevision};

@@ -1,6 +1,6 @@
 //! Tests revisions that are far larger than their requests: their pieces in the store, and their unread events.
 
-use crate::member::{Member, all, key, limits, put, settings, then};
+use crate::machine::member::{Member, all, key, limits, put, settings, then};
 use quorate_core::command::{
     Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange, LeaseGrant, LeaseRevoke, Op, Put,
     Reply, RequestError, Txn,

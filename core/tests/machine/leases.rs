@@ -1,6 +1,6 @@
 //! Tests leases in the state machine.
 
-use crate::member::{Effect, Member, delete, get, limits, put, reply, settings, then};
+use crate::machine::member::{Effect, Member, delete, get, limits, put, reply, settings, then};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Checkpointed, Command, Compact, LEASE_TTL_MAX_S, LeaseCheckpoint,
     LeaseExpire, LeaseGrant, LeaseRevoke, Op, Put, Reply, RequestError, validate,

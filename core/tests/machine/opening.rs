@@ -1,6 +1,6 @@
 //! Tests how a machine opens a state store.
 
-use crate::member::{Member, all, get, limits, put, settings, then};
+use crate::machine::member::{Member, all, get, limits, put, settings, then};
 use crate::rows::count;
 use bytes::Bytes;
 use quorate_core::command::{Command, Compact, DeleteRange, Op, Range, RequestError};

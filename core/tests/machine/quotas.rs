@@ -1,6 +1,6 @@
 //! Quotas of prefixes.
 
-use crate::member::{Member, delete, hex, limits, put, settings, then};
+use crate::machine::member::{Member, delete, hex, limits, put, settings, then};
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::command::{
     Command, Compact, DeleteRange, LeaseGrant, LeaseRevoke, Op, Put, RequestError, SizeLimit,

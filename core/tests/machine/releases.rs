@@ -1,6 +1,6 @@
 //! Members of two releases compare their digests while a cluster is upgraded.
 
-use crate::member::{Member, delete, get, put, then};
+use crate::machine::member::{Member, delete, get, put, then};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, Compact, LeaseGrant, MemberAttributes, Op, Put,
 };

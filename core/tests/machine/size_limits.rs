@@ -1,6 +1,6 @@
 //! Tests the bounds on rows that many small requests make larger.
 
-use crate::member::Member;
+use crate::machine::member::Member;
 use quorate_core::command::{Alarm, AlarmChange, AlarmKind, Command};
 use quorate_core::types::MemberId;
 

@@ -1,6 +1,6 @@
 //! Tests checks of requests, and the cost of commands and reads.
 
-use crate::member::{Member, all, delete, get, key, member_with_keys, put, then};
+use crate::machine::member::{Member, all, delete, get, key, member_with_keys, put, then};
 use bytes::Bytes;
 use quorate_core::command::{
     COMMAND_KEYS_MAX, Command, Compare, CompareResult, CompareTarget, DeleteRange, Op, Put, Range,

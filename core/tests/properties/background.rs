@@ -1,6 +1,6 @@
 //! Eviction, compaction and cleaning keep their limits, and lose no row that a client can still read.
 
-use crate::parts::{all_keys, effects, machine_on, machine_with, put};
+use crate::properties::parts::{all_keys, effects, machine_on, machine_with, put};
 use proptest::{collection::vec, prelude::*};
 use quorate_core::command::{Command, Compact, Op, Range};
 use quorate_core::kv::mvcc::{Cleaning, CleaningLimits, Meter, Part, at_once};

@@ -1,6 +1,6 @@
 //! One of three voters exchanges digests with peers whose messages the test writes.
 
-use crate::parts::{MEMBER, entry, key, put, voter_among};
+use crate::properties::parts::{MEMBER, entry, key, put, voter_among};
 use proptest::prelude::*;
 use quorate_core::consensus::{DigestMessage, DigestOf};
 use quorate_core::machine::MemoryRot;

@@ -1,6 +1,6 @@
 //! A sole voter rejects puts exactly while its disk is low, recovers by itself, and ignores stray messages.
 
-use crate::parts::{MEMBER, put, sole_voter};
+use crate::properties::parts::{MEMBER, put, sole_voter};
 use proptest::{collection::vec, prelude::*, sample::select};
 use quorate_core::command::{RequestError, prepare};
 use quorate_core::consensus::{Envelope, RaftMessage};

@@ -1,6 +1,6 @@
 //! Observers and candidates of an election, at every revision of a history.
 
-use crate::parts::{ELECTION, State, apply, events_of, machine, states, writes};
+use crate::properties::parts::{ELECTION, State, apply, events_of, machine, states, writes};
 use proptest::{collection::vec, prelude::*};
 use quorate_core::command::{Command, LeaseGrant, Reply};
 use quorate_core::kv::lock_queue::{

@@ -1,6 +1,6 @@
 //! A member that cannot read its state while it applies an entry stops with the reason.
 
-use crate::parts::{effects, entry, key, machine_on, put, sole_voter_with};
+use crate::properties::parts::{effects, entry, key, machine_on, put, sole_voter_with};
 use quorate_core::command::{Command, Op, Put, Txn};
 use quorate_core::machine::{Machine, MachineEffect, MachineLimits};
 use quorate_core::member::{StateEffect, StateInput, ToStateHalf};

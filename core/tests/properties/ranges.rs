@@ -1,6 +1,6 @@
 //! Values that do not fit into a reply are read later, and the client still gets all of them.
 
-use crate::parts::{all_keys, apply, key_range, machine, put, states, writes};
+use crate::properties::parts::{all_keys, apply, key_range, machine, put, states, writes};
 use proptest::{collection::vec, prelude::*};
 use quorate_core::command::{Command, DeleteRange, Op, OpReply, Range, Reply, SortOrder, SortTarget, Txn};
 use quorate_core::kv::mvcc::{EncodedKeyValue, Meter, at_once};

@@ -1,6 +1,6 @@
 //! Rows stay in memory while the disk has no room for them, also if the WAL takes room between two measurements.
 
-use crate::parts::{entry, put, sole_voter};
+use crate::properties::parts::{entry, put, sole_voter};
 use proptest::{collection::vec, prelude::*};
 use quorate_core::member::{MemberSettings, StateEffect, StateInput, StoreWork, ToStateHalf};
 use quorate_core::types::{LogIndex, Now, WriteNumber};

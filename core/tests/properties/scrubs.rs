@@ -1,6 +1,6 @@
 //! A member reads its newest keys back regularly, even if another member keeps asking for an old revision.
 
-use crate::parts::{entry, put, sole_voter};
+use crate::properties::parts::{entry, put, sole_voter};
 use proptest::prelude::*;
 use quorate_core::command::{Command, Compact};
 use quorate_core::consensus::DigestMessage;

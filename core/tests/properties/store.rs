@@ -1,6 +1,6 @@
 //! Alarms and imports decide whether the state machine continues.
 
-use crate::parts::{MEMBER, all_keys, apply, effects, key, machine};
+use crate::properties::parts::{MEMBER, all_keys, apply, effects, key, machine};
 use proptest::{collection::vec, prelude::*};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, DeleteRange, ImportStep, Op, Put, RequestError, Txn,

@@ -1,6 +1,6 @@
 //! After any records, releases, restarts and crashes, a WAL equals a plain list of entries.
 
-use crate::parts::IDENTITY;
+use crate::properties::parts::IDENTITY;
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::Index};
 use quorate_core::consensus::{Entry, Payload};

@@ -1,6 +1,6 @@
 //! Many overlapping watches on a slow stream miss no event of a history.
 
-use crate::parts::{events_of, key_range, states, writes};
+use crate::properties::parts::{events_of, key_range, states, writes};
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::Index};
 use quorate_core::types::{KeyRange, Monotonic, Now, Revision, StreamId, WatchId};

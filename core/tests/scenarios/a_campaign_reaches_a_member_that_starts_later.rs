@@ -1,7 +1,7 @@
 //! After the quorum was lost, the first member to return receives the pending campaign within a heartbeat
 //! interval, not only after the next election timeout.
 
-use crate::world::{HEARTBEAT, World};
+use crate::scenarios::world::{HEARTBEAT, World};
 use quorate_core::consensus::Role;
 
 #[test]

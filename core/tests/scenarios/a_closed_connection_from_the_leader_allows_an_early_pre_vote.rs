@@ -1,6 +1,6 @@
 //! A closed connection shows that the leader's process is gone, long before the election timeout.
 
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World};
 use quorate_core::consensus::ConsensusInput;
 use quorate_core::types::MemberId;
 

@@ -1,7 +1,7 @@
 //! A running member verifies its log in the background. Once the state is synced beyond a damaged segment,
 //! that segment and all before it are released.
 
-use crate::world::{Options, World};
+use crate::scenarios::world::{Options, World};
 use quorate_core::consensus::{ConsensusEffect, Limits};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! A leader that was deposed without knowing it must confirm its leadership with a quorum before it serves a
 //! read, and gets no reply.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::command::RequestError;
 use quorate_core::consensus::ConsensusEffect;
 

@@ -1,7 +1,7 @@
 //! A member with a diverged state receives another state, although its log has reached the same index. Later
 //! entries that it has acknowledged stay in its log, also after a crash.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{
     ConsensusEffect, ConsensusInput, Envelope, Installable, Message, RaftMessage, ToStateHalf,
 };

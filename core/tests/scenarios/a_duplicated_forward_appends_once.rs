@@ -1,6 +1,6 @@
 //! The network may deliver a forwarded proposal twice, but the leader appends it once.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{Envelope, ForwardMessage, Message};
 
 fn is_forward(envelope: &Envelope) -> bool {

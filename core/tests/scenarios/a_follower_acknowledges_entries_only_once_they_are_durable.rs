@@ -1,6 +1,6 @@
 //! An acknowledgement means that entries are durable, so it waits for their write, and so does the commit.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 
 #[test]
 fn a_follower_acknowledges_entries_only_once_they_are_durable() {

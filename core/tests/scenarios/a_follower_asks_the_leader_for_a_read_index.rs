@@ -1,7 +1,7 @@
 //! A follower serves linearizable reads: it requests a read index from the leader, and reads its own state
 //! once it is applied up to that index.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 
 #[test]
 fn a_follower_asks_the_leader_for_a_read_index() {

@@ -1,6 +1,6 @@
 //! The leader reads entries that are no longer in memory from its WAL if a follower needs them.
 
-use crate::world::{Options, World};
+use crate::scenarios::world::{Options, World};
 use quorate_core::consensus::Limits;
 
 #[test]

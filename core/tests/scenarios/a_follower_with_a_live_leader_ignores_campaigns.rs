@@ -1,7 +1,7 @@
 //! Stickiness: for an election timeout after each message from its leader, a member neither grants pre-votes
 //! nor joins a campaign with a higher term (Raft §6).
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{Message, RaftMessage};
 use quorate_core::types::{LogId, LogIndex, Term};
 

@@ -1,7 +1,7 @@
 //! A forwarded proposal that arrives in a later term is not appended, even by the same leader, because the
 //! member that forwarded it may have repeated it.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{Envelope, ForwardMessage, Message};
 
 fn is_forward(envelope: &Envelope) -> bool {

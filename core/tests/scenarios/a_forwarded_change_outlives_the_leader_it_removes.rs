@@ -2,7 +2,7 @@
 //! member receives the vote request of the new term before it learns of the commit. The change stays pending,
 //! and the member replies when it receives the entry from the next leader.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{
     ConsensusEffect, Envelope, MembershipChange, Message, RaftMessage, Role, ToStateHalf,
 };

@@ -1,7 +1,7 @@
 //! A forwarded proposal that no client waits for is never sent again. It is given up once the follower has a
 //! committed entry of a later term.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::command::RequestError;
 use quorate_core::consensus::ConsensusEffect;
 

@@ -2,7 +2,7 @@
 //! released. Uncommitted entries are released when a leader commits or overrules them, so the follower must
 //! accept that leader's appends.
 
-use crate::world::{Options, World};
+use crate::scenarios::world::{Options, World};
 use quorate_core::consensus::{Limits, Role};
 use quorate_core::types::LogIndex;
 
@@ -37,7 +37,7 @@ fn uncommitted_entries_do_not_block_the_next_leader() {
     (2..=5).for_each(|id| world.resume_disk(id));
     world.settle();
     world.elect(2);
-    world.run(crate::world::ELECTION_TIMEOUT);
+    world.run(crate::scenarios::world::ELECTION_TIMEOUT);
     let last = world.consensus(2).last().index.0;
     (2..=5).for_each(|id| assert_eq!(world.committed(id), last, "n{id}"));
 }
@@ -57,7 +57,7 @@ fn a_member_that_restarts_with_a_full_log_follows() {
     world.heal();
     world.settle();
     world.elect(2);
-    world.run(crate::world::ELECTION_TIMEOUT);
+    world.run(crate::scenarios::world::ELECTION_TIMEOUT);
     let last = world.consensus(2).last().index.0;
     (2..=3).for_each(|id| assert_eq!(world.committed(id), last, "n{id}"));
 }
@@ -72,7 +72,7 @@ fn a_full_log_is_truncated_by_the_next_leader() {
     world.propose(2);
     world.settle();
     world.heal();
-    world.run(crate::world::ELECTION_TIMEOUT);
+    world.run(crate::scenarios::world::ELECTION_TIMEOUT);
     assert_eq!((world.role(1), world.role(2)), (Role::Follower, Role::Leader));
     assert_eq!(world.consensus(1).last(), world.consensus(2).last());
     assert_eq!(world.committed(1), world.committed(2));
@@ -87,14 +87,14 @@ fn a_member_pauses_appends_while_too_much_is_unapplied() {
     for _ in 0..8 {
         world.propose(1);
         world.settle();
-        world.run(crate::world::ELECTION_TIMEOUT / 4);
+        world.run(crate::scenarios::world::ELECTION_TIMEOUT / 4);
     }
     assert_eq!(world.committed(1), begun + 8, "the other members must commit entries");
     let taken = world.consensus(3).last().index.0 - begun;
     assert!((3..8).contains(&taken), "n3 accepted {taken} of 8 entries");
     assert!(world.consensus(3).status().applied <= LogIndex(begun));
     world.resume_machine(3);
-    world.run(crate::world::ELECTION_TIMEOUT);
+    world.run(crate::scenarios::world::ELECTION_TIMEOUT);
     assert_eq!(world.committed(3), begun + 8);
     assert_eq!(world.consensus(3).status().applied, LogIndex(begun + 8));
 }

@@ -1,7 +1,7 @@
 //! A leader that cannot do its work gives up the lead, unless the other members have the same trouble. Puts are
 //! rejected only if no quorum has room.
 
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World};
 use quorate_core::consensus::{Role, Room, Trouble};
 use quorate_core::types::MemberId;
 

@@ -1,7 +1,7 @@
 //! A member in a later term sends that term in its reply to an old leader. Otherwise neither could ever serve
 //! the other (Raft §5.1).
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{Message, RaftMessage, Role};
 use quorate_core::types::{LogId, LogIndex, Term};
 

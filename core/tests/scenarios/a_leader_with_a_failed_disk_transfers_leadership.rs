@@ -1,7 +1,7 @@
 //! A leader whose disk has failed writes nothing more, and transfers leadership to the most up-to-date
 //! follower.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::ConsensusInput;
 use quorate_core::consensus::Role;
 

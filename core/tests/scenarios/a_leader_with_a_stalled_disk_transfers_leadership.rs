@@ -1,6 +1,6 @@
 //! A leader transfers leadership if a write takes longer than an election timeout, while the others store later entries.
 
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World};
 use quorate_core::consensus::Role;
 
 #[test]

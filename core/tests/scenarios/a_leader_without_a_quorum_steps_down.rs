@@ -1,7 +1,7 @@
 //! Check-quorum: a leader that has not received messages from a quorum for an election timeout steps down,
 //! without changing its term.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::Role;
 
 #[test]

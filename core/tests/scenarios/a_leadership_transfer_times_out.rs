@@ -1,7 +1,7 @@
 //! A leadership transfer to a member that does not respond ends after an election timeout. The leader then
 //! serves or rejects the requests that waited for it.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::ConsensusInput;
 use quorate_core::consensus::Role;
 use quorate_core::types::MemberId;

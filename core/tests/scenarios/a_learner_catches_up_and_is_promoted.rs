@@ -1,7 +1,7 @@
 //! A new member is added as a learner and promoted to a voter once it has most of the log. Earlier promotions
 //! are rejected.
 
-use crate::world::{World, add};
+use crate::scenarios::world::{World, add};
 use quorate_core::command::RequestError;
 use quorate_core::consensus::{ConsensusEffect, MembershipChange};
 use quorate_core::types::MemberId;

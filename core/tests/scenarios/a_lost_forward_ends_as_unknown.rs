@@ -1,7 +1,7 @@
 //! A forwarded proposal without a reply eventually times out with an unknown outcome, so that it does not
 //! stay pending for ever.
 
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World};
 use quorate_core::command::RequestError;
 use quorate_core::consensus::ConsensusEffect;
 

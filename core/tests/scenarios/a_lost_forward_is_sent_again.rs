@@ -1,6 +1,6 @@
 //! A forwarded write that a client waits for survives the loss of its message. Its leader appends it once.
 
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World};
 use quorate_core::consensus::Message;
 
 #[test]

@@ -1,7 +1,7 @@
 //! A member repeats the write of a waiting client once it knows that the earlier attempt is lost, and only
 //! then.
 
-use crate::world::{ELECTION_TIMEOUT, Options, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, Options, World};
 use quorate_core::command::{RequestError, limit::Limit};
 use quorate_core::consensus::{ConsensusEffect, ConsensusInput, Installable, Limits, Message, ToStateHalf};
 use quorate_core::types::{LocalRequestId, MemberId, RequestId, StateNumber, WallMs};

@@ -1,7 +1,7 @@
 //! The log is not kept for a member that is absent for long. When the member returns, it receives a snapshot
 //! and the entries after it. Its own old log is discarded, also after a crash.
 
-use crate::world::{Options, World};
+use crate::scenarios::world::{Options, World};
 use quorate_core::consensus::{ConsensusEffect, Limits, ToStateHalf};
 use quorate_core::types::{LogId, LogIndex, MemberId, Term};
 use std::time::Duration;

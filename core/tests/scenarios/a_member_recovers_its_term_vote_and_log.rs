@@ -1,7 +1,7 @@
 //! After a crash, a member recovers its term, its vote and its log from the WAL, and applies the entries
 //! again that its state store had not synced.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 
 #[test]
 fn a_member_recovers_its_term_vote_and_log() {

@@ -1,7 +1,7 @@
 //! A new leader only knows the commit index once an entry of its own term is committed (Raft §8), so its
 //! reads wait for that.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
 
 fn is_appended(envelope: &Envelope) -> bool {

@@ -1,7 +1,7 @@
 //! A partitioned member requests pre-votes without success and keeps its term, so it does not depose the
 //! leader when it returns (Raft thesis §9.6).
 
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World};
 use quorate_core::consensus::{Envelope, Message, RaftMessage, Role};
 
 fn is_pre_vote(envelope: &Envelope) -> bool {

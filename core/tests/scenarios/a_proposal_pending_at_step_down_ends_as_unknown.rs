@@ -1,6 +1,6 @@
 //! A deposed leader does not repeat a lost proposal that no client waits for. It reports an unknown outcome.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::command::RequestError;
 use quorate_core::consensus::ConsensusEffect;
 

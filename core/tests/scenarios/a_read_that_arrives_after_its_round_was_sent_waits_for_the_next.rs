@@ -1,7 +1,7 @@
 //! A read only joins a heartbeat round that starts after its arrival. Replies to an earlier round do not
 //! prove that the member still led when the read arrived.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 
 #[test]
 fn a_read_that_arrives_after_its_round_was_sent_waits_for_the_next() {

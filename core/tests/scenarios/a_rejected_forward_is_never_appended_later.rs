@@ -1,7 +1,7 @@
 //! A leader with too many unapplied entries rejects forwarded proposals, and also ignores later copies of the
 //! same message.
 
-use crate::world::{Options, World};
+use crate::scenarios::world::{Options, World};
 use quorate_core::command::RequestError;
 use quorate_core::command::limit::Limit;
 use quorate_core::consensus::ConsensusEffect;

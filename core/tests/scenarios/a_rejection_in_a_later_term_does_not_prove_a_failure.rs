@@ -2,7 +2,7 @@
 //! one because a later term has begun. The member that forwarded it must not report a failure, because the
 //! proposal is in the log.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{ConsensusEffect, ConsensusInput, Envelope, ForwardMessage, Message};
 use quorate_core::types::MemberId;
 
@@ -36,6 +36,6 @@ fn a_rejection_in_a_later_term_does_not_prove_a_failure() {
         .find(|(_, effect)| matches!(effect, ConsensusEffect::Reject(other, ..) if *other == request));
     assert_eq!(rejected, None, "{}", world.trace());
     assert_eq!(world.consensus(2).status().proposals_pending, 1);
-    world.run(2 * crate::world::ELECTION_TIMEOUT);
+    world.run(2 * crate::scenarios::world::ELECTION_TIMEOUT);
     assert_eq!(world.consensus(2).status().proposals_pending, 0);
 }

@@ -1,7 +1,7 @@
 //! A removed leader leads until its removal is committed, without counting its own copy. Then it transfers
 //! leadership to the most up-to-date member.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{MembershipChange, Role};
 use quorate_core::types::MemberId;
 
@@ -28,7 +28,7 @@ fn a_removed_leader_transfers_leadership() {
     let term = world.term(2);
     let leader = if leads(&2) { 2 } else { 3 };
     world.traced = false;
-    world.run(5 * crate::world::ELECTION_TIMEOUT);
+    world.run(5 * crate::scenarios::world::ELECTION_TIMEOUT);
     assert_eq!((world.term(leader), world.role(leader)), (term, Role::Leader), "the leader must not change");
     insta::assert_snapshot!(world.trace(), @r"
       165ms n1 remove n1 [1:1:1]

@@ -2,7 +2,7 @@
 //! follower. Then the leader is lost. The removed member has the longest log, so it is elected, although its
 //! own vote does not count. It then completes the change (Raft thesis §4.2.2).
 
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World};
 use quorate_core::consensus::{Envelope, MembershipChange, Message, Payload, RaftMessage, Role};
 use quorate_core::types::MemberId;
 use quorate_testkit::peer_urls;

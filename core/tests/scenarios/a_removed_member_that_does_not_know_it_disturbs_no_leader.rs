@@ -1,7 +1,7 @@
 //! A member that was partitioned during its own removal still campaigns. The others ignore it, and their term
 //! does not change.
 
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World};
 use quorate_core::consensus::{ConsensusEffect, MembershipChange, Role};
 use quorate_core::types::MemberId;
 

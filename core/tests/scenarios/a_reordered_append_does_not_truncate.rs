@@ -1,6 +1,6 @@
 //! A delayed append does not truncate later entries: entries that match are kept (Raft §5.3).
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
 
 fn is_append(envelope: &Envelope) -> bool {

@@ -1,7 +1,7 @@
 //! A cluster of one member needs no special case: the member's own vote and entries count once they are
 //! durable.
 
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World};
 use quorate_core::consensus::{MembershipChange, Role};
 use quorate_core::types::MemberId;
 

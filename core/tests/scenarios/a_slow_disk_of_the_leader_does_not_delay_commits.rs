@@ -1,7 +1,7 @@
 //! The leader replicates entries while its own fsync is running, so the followers' disks can form a quorum
 //! without it (Raft thesis §10.2.1).
 
-use crate::world::World;
+use crate::scenarios::world::World;
 
 #[test]
 fn a_slow_disk_of_the_leader_does_not_delay_commits() {

@@ -1,6 +1,6 @@
 //! If the leader cannot read log entries that a follower needs, it sends a snapshot at once.
 
-use crate::world::{Options, World};
+use crate::scenarios::world::{Options, World};
 use quorate_core::consensus::{ConsensusEffect, Limits, ToStateHalf};
 use std::time::Duration;
 

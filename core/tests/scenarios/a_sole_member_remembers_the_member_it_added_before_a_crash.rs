@@ -1,7 +1,7 @@
 //! The only member of a cluster crashes after its disk has the entry that adds a second member, but before it
 //! replies. It cannot lead without that member, so its member list must show which member to start.
 
-use crate::world::{World, add};
+use crate::scenarios::world::{World, add};
 use quorate_core::consensus::Role;
 use quorate_core::types::MemberId;
 

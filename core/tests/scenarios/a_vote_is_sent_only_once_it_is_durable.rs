@@ -1,7 +1,7 @@
 //! A vote is sent only once it is durable. The same holds for vote requests, because they reveal the
 //! candidate's vote for itself (Raft Figure 2).
 
-use crate::world::World;
+use crate::scenarios::world::World;
 
 #[test]
 fn a_vote_is_sent_only_once_it_is_durable() {

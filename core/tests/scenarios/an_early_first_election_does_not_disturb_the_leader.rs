@@ -1,7 +1,7 @@
 //! An early first election (etcd's `--initial-election-tick-advance`) shortens the outage when all members
 //! restart, but does not depose a live leader.
 
-use crate::world::{ELECTION_TIMEOUT, HEARTBEAT, Options, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, HEARTBEAT, Options, World};
 use quorate_core::consensus::Role;
 
 #[test]

@@ -1,6 +1,6 @@
 //! Members remember what the others have acknowledged, so a log that went back in time helps to elect nobody.
 
-use crate::world::{ELECTION_TIMEOUT, HEARTBEAT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, HEARTBEAT, World};
 use quorate_core::consensus::{
     ConsensusEffect, ConsensusInput, Envelope, Message, RaftMessage, Role, WalWork,
 };

@@ -1,7 +1,7 @@
 //! If a follower does not reply, the leader sends it only as many messages and bytes as the follower's window
 //! allows.
 
-use crate::world::{Options, World};
+use crate::scenarios::world::{Options, World};
 use quorate_core::consensus::ConsensusEffect;
 use quorate_core::consensus::{Limits, Message, RaftMessage};
 

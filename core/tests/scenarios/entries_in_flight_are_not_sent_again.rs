@@ -1,6 +1,6 @@
 //! On a slow link, entries may take longer than many heartbeats. They are still sent only once.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
 use std::time::Duration;
 

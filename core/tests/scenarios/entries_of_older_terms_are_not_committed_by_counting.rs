@@ -1,7 +1,7 @@
 //! Figure 8: an entry of an older term is not committed when a majority has it, but only together with a
 //! later entry of the leader's own term (Raft §5.4.2).
 
-use crate::world::{Options, World};
+use crate::scenarios::world::{Options, World};
 use quorate_core::consensus::{Envelope, Limits, Message, RaftMessage};
 
 fn is_append(envelope: &Envelope) -> bool {

@@ -1,7 +1,7 @@
 //! A leader that is delayed by more than a heartbeat interval counts the late heartbeats, one per member, as
 //! a metric for operators.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use std::time::Duration;
 
 #[test]

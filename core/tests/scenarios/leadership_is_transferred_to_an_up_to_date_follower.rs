@@ -1,7 +1,7 @@
 //! Leadership transfer: the leader stops accepting proposals, completes the target's log, and sends
 //! `TimeoutNow`, which overrides stickiness (Raft thesis §3.10).
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::ConsensusInput;
 use quorate_core::consensus::Role;
 use quorate_core::types::MemberId;

@@ -1,6 +1,6 @@
 //! A learner receives all entries, but never campaigns, and its copy does not count for a quorum.
 
-use crate::world::{ELECTION_TIMEOUT, Options, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, Options, World};
 use quorate_core::consensus::{Configuration, Role};
 use quorate_core::types::MemberId;
 

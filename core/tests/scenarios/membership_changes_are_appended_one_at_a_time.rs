@@ -2,7 +2,7 @@
 //! leader appends no change until it has committed an entry of its own term. The number of waiting changes is
 //! limited.
 
-use crate::world::{World, add};
+use crate::scenarios::world::{World, add};
 use quorate_core::command::RequestError;
 use quorate_core::command::limit::Limit;
 use quorate_core::consensus::{ConsensusEffect, ConsensusInput, MembershipChange, Reconfiguration};

@@ -2,7 +2,7 @@
 //! Some are dropped without a report: vote requests with a log that is not newer, and unexpected replies.
 //! Their sender may have been added by an entry that this member does not have yet.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{Message, RaftMessage, ReadMessage, Role};
 use quorate_core::types::{LogId, LogIndex, Term};
 
@@ -11,7 +11,7 @@ fn messages_from_outside_the_configuration_are_dropped() {
     let mut world = World::new(3);
     world.elect(1);
     world.clear();
-    world.pass(crate::world::ELECTION_TIMEOUT);
+    world.pass(crate::scenarios::world::ELECTION_TIMEOUT);
     let end = LogId { term: Term(2), index: LogIndex(4) };
     world.receive(9, 2, 50, Message::Raft(RaftMessage::RequestVote { end, transfer: false }));
     world.receive(9, 1, 50, Message::Raft(RaftMessage::Appended { matched: LogIndex(1), round: 0 }));

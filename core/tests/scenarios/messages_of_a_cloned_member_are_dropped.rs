@@ -1,7 +1,7 @@
 //! A copied data directory creates a second process with the same member id. Its invalid messages are
 //! dropped.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{Message, RaftMessage, Role};
 use quorate_core::types::{LogId, LogIndex, Term};
 

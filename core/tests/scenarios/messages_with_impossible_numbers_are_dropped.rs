@@ -2,7 +2,7 @@
 //! term or index near the end of its range is therefore impossible: the message is dropped and reported, and
 //! the cluster continues as before.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::ConsensusEffect;
 use quorate_core::consensus::{Entry, Message, Payload, RaftMessage, ReadMessage, Role};
 use quorate_core::types::{LogId, LogIndex, ReadId, Term};
@@ -62,7 +62,7 @@ fn a_term_far_ahead_is_adopted() {
     world.elect(1);
     world.receive(3, 2, 1 << 40, Message::Raft(RaftMessage::HeartbeatReply { round: 0 }));
     assert_eq!(world.term(2), 1 << 40);
-    world.run(10 * crate::world::ELECTION_TIMEOUT);
+    world.run(10 * crate::scenarios::world::ELECTION_TIMEOUT);
     assert!(world.term(1) >= 1 << 40, "the other members must adopt the term");
 }
 

@@ -1,7 +1,7 @@
 //! Every queue of the actor is limited. Requests above a limit are rejected at once, and are certainly in no
 //! log.
 
-use crate::world::{Options, World};
+use crate::scenarios::world::{Options, World};
 use quorate_core::command::RequestError;
 use quorate_core::command::limit::Limit;
 use quorate_core::consensus::{ConsensusEffect, ConsensusInput};

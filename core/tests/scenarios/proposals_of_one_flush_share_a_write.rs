@@ -1,6 +1,6 @@
 //! All proposals between two flushes share one write and one append per follower.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 
 #[test]
 fn proposals_of_one_flush_share_a_write() {

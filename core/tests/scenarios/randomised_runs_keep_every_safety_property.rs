@@ -5,8 +5,8 @@
 //! The world checks each step: one leader per term, one entry per index on all members, and no read that
 //! misses an entry committed before the read started.
 
+use crate::scenarios::world::{Chaos, ELECTION_TIMEOUT, Options, World, chance};
 use crate::seeds::seeds;
-use crate::world::{Chaos, ELECTION_TIMEOUT, Options, World, chance};
 use quorate_core::command::RequestError;
 use quorate_core::consensus::{ConsensusEffect, ConsensusInput, ToStateHalf};
 use quorate_core::consensus::{Limits, Role};

@@ -1,6 +1,6 @@
 //! A read that was sent to a lost leader fails, so that the host retries it with a new id.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::command::RequestError;
 use quorate_core::consensus::ConsensusEffect;
 use quorate_core::consensus::{Message, RaftMessage};

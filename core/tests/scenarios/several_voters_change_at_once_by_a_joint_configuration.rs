@@ -2,7 +2,7 @@
 //! both majorities must agree. Once a majority of the new voters has caught up, the leader ends the joint
 //! configuration, and the removed members learn of it before the leader stops sending to them.
 
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World};
 use quorate_core::consensus::MembershipChange;
 use quorate_core::types::MemberId;
 use quorate_testkit::peer_urls;

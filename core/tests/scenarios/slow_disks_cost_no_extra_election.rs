@@ -1,6 +1,6 @@
 //! Syncs that take longer than an election timeout on all members delay an election, but neither cancel nor cause one.
 
-use crate::world::{ELECTION_TIMEOUT, HEARTBEAT, Options, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, HEARTBEAT, Options, World};
 use quorate_core::consensus::{ConsensusEffect, ConsensusInput, Role};
 use quorate_core::types::MemberId;
 

@@ -1,7 +1,7 @@
 //! As with etcd's `--strict-reconfig-check`, changes are rejected if the running members would not be a
 //! quorum afterwards.
 
-use crate::world::{ELECTION_TIMEOUT, Options, World, add};
+use crate::scenarios::world::{ELECTION_TIMEOUT, Options, World, add};
 use quorate_core::command::RequestError;
 use quorate_core::consensus::{ConsensusEffect, MembershipChange};
 use quorate_core::types::MemberId;

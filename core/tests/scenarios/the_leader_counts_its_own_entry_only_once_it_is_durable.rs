@@ -1,6 +1,6 @@
 //! A durable copy on one follower and a copy in the leader's memory are not a quorum of three.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 
 #[test]
 fn the_leader_counts_its_own_entry_only_once_it_is_durable() {

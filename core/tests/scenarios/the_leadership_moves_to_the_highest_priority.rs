@@ -1,6 +1,6 @@
 //! A leader yields to the healthy voter with the highest priority, and an unhealthy one causes few elections.
 
-use crate::world::{ELECTION_TIMEOUT, Options, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, Options, World};
 use quorate_core::consensus::{ConsensusEffect, ConsensusInput, Role};
 use quorate_core::types::{LogIndex, MemberId};
 

@@ -1,6 +1,6 @@
 //! Neither the leader nor its followers release log entries that another member still lacks.
 
-use crate::world::{Options, World};
+use crate::scenarios::world::{Options, World};
 use quorate_core::consensus::{KeptForOthers, Limits};
 use quorate_core::types::MemberId;
 

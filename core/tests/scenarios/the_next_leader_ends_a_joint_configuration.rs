@@ -1,7 +1,7 @@
 //! A leader is lost while a joint configuration is in force. The next leader needs both majorities until it
 //! has ended the joint configuration, which it does by itself.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::consensus::{MembershipChange, Role};
 use quorate_core::types::MemberId;
 use quorate_testkit::peer_urls;
@@ -17,7 +17,7 @@ fn the_next_leader_ends_a_joint_configuration() {
     assert!(world.configuration().is_joint());
     world.crash(1);
     world.clear();
-    world.pass(2 * crate::world::ELECTION_TIMEOUT);
+    world.pass(2 * crate::scenarios::world::ELECTION_TIMEOUT);
     world.wake(2);
     world.settle();
     assert_eq!(world.role(2), Role::Follower, "the old majority must not suffice");

@@ -1,7 +1,7 @@
 //! A configuration is in force as soon as it is in the log. If its entry is overruled, the previous
 //! configuration is in force again.
 
-use crate::world::{ELECTION_TIMEOUT, World, add};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World, add};
 use quorate_core::command::RequestError;
 use quorate_core::consensus::ConsensusEffect;
 use quorate_core::types::MemberId;

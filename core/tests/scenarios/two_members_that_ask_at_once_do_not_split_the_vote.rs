@@ -1,6 +1,6 @@
 //! If two members ask for pre-votes within a round trip, the one with the higher id withdraws.
 
-use crate::world::{ELECTION_TIMEOUT, World};
+use crate::scenarios::world::{ELECTION_TIMEOUT, World};
 use quorate_core::consensus::{ConsensusInput, Role};
 
 #[test]

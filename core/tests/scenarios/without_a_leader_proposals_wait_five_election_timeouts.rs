@@ -1,26 +1,26 @@
 //! A proposal without a known leader waits for five election timeouts. Then it is rejected and certainly in
 //! no log.
 
-use crate::world::World;
+use crate::scenarios::world::World;
 use quorate_core::command::RequestError;
 use quorate_core::consensus::ConsensusEffect;
 
 #[test]
 fn without_a_leader_proposals_wait_five_election_timeouts() {
     let mut world = World::new(3);
-    world.pass(crate::world::ELECTION_TIMEOUT);
+    world.pass(crate::scenarios::world::ELECTION_TIMEOUT);
     let waits = world.propose(1);
     world.wake(2);
     world.settle();
     assert_eq!(world.occurrences(waits), 1);
     world.isolate(1);
-    world.pass(2 * crate::world::ELECTION_TIMEOUT);
+    world.pass(2 * crate::scenarios::world::ELECTION_TIMEOUT);
     world.wake(1);
     world.settle();
     world.clear();
     let request = world.propose(1);
     let read = world.read(1);
-    world.pass(5 * crate::world::ELECTION_TIMEOUT);
+    world.pass(5 * crate::scenarios::world::ELECTION_TIMEOUT);
     world.wake(1);
     assert!(world.effects.contains(&(1, ConsensusEffect::Reject(request, None, RequestError::NoLeader))));
     assert!(world.effects.contains(&(1, ConsensusEffect::RejectRead(read, RequestError::NoLeader))));

@@ -1,7 +1,7 @@
 //! While a member's disk is stalled, the number of writes in progress and of messages that wait for them is
 //! limited.
 
-use crate::world::{Options, World};
+use crate::scenarios::world::{Options, World};
 use quorate_core::consensus::{ConsensusEffect, WalWork};
 use quorate_core::consensus::{Entry, Message, Payload, RaftMessage};
 use quorate_core::types::{LogId, LogIndex, Term};

@@ -164,5 +164,5 @@ fn metrics_page_omits_no_metric_without_events() {
     let suffixes = ["", "_total", "_bytes", "_bytes_total"];
     let missing =
         names.filter(|name| !suffixes.iter().any(|end| page.contains(&format!("| `{name}{end}` |"))));
-    assert_none(missing, "cause an event of these metrics in node/program/tests/member/metrics_page.rs");
+    assert_none(missing, "cause an event of these metrics in tests/members/process/metrics_page.rs");
 }

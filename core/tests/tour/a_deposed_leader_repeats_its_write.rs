@@ -1,7 +1,7 @@
 //! A partitioned leader accepts a write that it cannot commit. Another leader is elected. When the old one
 //! learns of it, it forwards the write to the new leader.
 
-use crate::cluster::three_members;
+use crate::tour::cluster::three_members;
 
 #[test]
 fn a_deposed_leader_repeats_its_write() {

@@ -1,7 +1,7 @@
 //! A bit has flipped in a member's memory. The next comparison of digests shows that the member differs from
 //! a quorum, so it stops serving requests and replaces its state with the leader's, but keeps its log.
 
-use crate::cluster::{MEMBERS, three_members_with};
+use crate::tour::cluster::{MEMBERS, three_members_with};
 use quorate_core::command::{Alarm, AlarmKind, Range, RequestError};
 use quorate_core::machine::{MachineLimits, MemoryRot};
 use quorate_core::types::{KeyRange, MemberId, Revision};

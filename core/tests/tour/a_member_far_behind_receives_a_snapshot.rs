@@ -1,7 +1,7 @@
 //! A member was absent for so long that the log entries it needs are gone. It receives a snapshot in chunks.
 //! One record in its log marks the new beginning, and its state half switches to the new state.
 
-use crate::cluster::{ELECTION_TIMEOUT, three_members_with_short_log};
+use crate::tour::cluster::{ELECTION_TIMEOUT, three_members_with_short_log};
 
 #[test]
 fn a_member_far_behind_receives_a_snapshot() {

@@ -1,6 +1,6 @@
 //! A put at the leader, from the request to the reply.
 
-use crate::cluster::three_members;
+use crate::tour::cluster::three_members;
 
 #[test]
 fn a_put_from_request_to_reply() {

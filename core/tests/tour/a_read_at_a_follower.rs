@@ -1,6 +1,6 @@
 //! A linearizable read at a follower, which requests a read index from the leader and reads its own state.
 
-use crate::cluster::three_members;
+use crate::tour::cluster::three_members;
 
 #[test]
 fn a_read_at_a_follower() {

@@ -1,7 +1,7 @@
 //! A follower crashes during a write to its log. After the restart it truncates the torn record, sends
 //! nothing before its new incarnation is durable, and receives the missing entries from the leader.
 
-use crate::cluster::three_members;
+use crate::tour::cluster::three_members;
 
 #[test]
 fn a_restart_with_a_torn_tail() {

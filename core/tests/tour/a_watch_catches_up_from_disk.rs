@@ -1,6 +1,6 @@
 //! A watch from the past reads its events from the state store in slices, and then joins the synced group.
 
-use crate::cluster::three_members_with;
+use crate::tour::cluster::three_members_with;
 use quorate_core::machine::MachineLimits;
 use quorate_core::types::{KeyRange, Revision, StreamId};
 use quorate_core::watch::{HubInput, HubLimits, WatchRequest};

@@ -1,6 +1,6 @@
 //! Tests what the log half of a follower does on a disk that fills.
 
-use crate::member::{Member, errors, forwards, put};
+use crate::tour::member::{Member, errors, forwards, put};
 use quorate_core::command::{Command, DeleteRange, Put, RequestError, encode_command};
 use quorate_core::consensus::{Entry, Envelope, Message, Payload, RaftMessage, Room};
 use quorate_core::member::{

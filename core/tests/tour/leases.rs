@@ -1,6 +1,6 @@
 //! Tests how the log half handles lease requests from its clients and from other members.
 
-use crate::member::{ELECTION_TIMEOUT, Member, errors};
+use crate::tour::member::{ELECTION_TIMEOUT, Member, errors};
 use quorate_core::command::{Command, LeaseRevoke, RequestError, decode_command, prepare};
 use quorate_core::consensus::{Envelope, LeaseMessage, Message, Payload, RaftMessage};
 use quorate_core::kv::auth::Caller;
@@ -195,7 +195,7 @@ fn a_keepalive_waits_for_a_committed_entry_about_its_lease() {
 #[test]
 fn a_keepalive_waits_for_no_unrelated_entry() {
     let other = Command::LeaseRevoke(LeaseRevoke { lease: LeaseId(8) });
-    for write in [crate::member::put(), Body::Propose(prepare(Caller::Anonymous, &other))] {
+    for write in [crate::tour::member::put(), Body::Propose(prepare(Caller::Anonymous, &other))] {
         let (mut member, kept) = renewing_behind(write);
         assert_eq!(replies(&member.take_effects()), [(kept, whole())]);
     }

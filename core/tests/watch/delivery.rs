@@ -1,6 +1,6 @@
 //! Tests the guarantees of the etcd API for watches.
 
-use crate::log::{Log, STREAM, World, cancel, key, line, lines, range, roomy};
+use crate::watch::log::{Log, STREAM, World, cancel, key, line, lines, range, roomy};
 use quorate_core::types::{Monotonic, Revision, StreamId, WatchId};
 use quorate_core::watch::{HubLimits, WatchInput, WatchRequest};
 use std::{

@@ -1,6 +1,6 @@
 //! Tests every limit of a hub.
 
-use crate::log::{Log, STREAM, World, cancel, key, line, lines, range, roomy};
+use crate::watch::log::{Log, STREAM, World, cancel, key, line, lines, range, roomy};
 use bytes::Bytes;
 use quorate_core::types::{KeyRange, Revision, StreamId};
 use quorate_core::watch::{HubLimits, WatchInput, WatchRequest, WatchResponse};
@@ -117,7 +117,7 @@ fn watches_with_long_keys_are_limited_in_bytes() {
     let long = &*"a".repeat(3_000).leak();
     let is_created = |world: &mut World, name| !lines(&world.create(key(name)))[0].contains("canceled");
     assert_eq!([long, long, "a"].map(|name| is_created(&mut world, name)), [true, false, true]);
-    world.step(crate::log::cancel(0));
+    world.step(crate::watch::log::cancel(0));
     assert!(is_created(&mut world, long));
 }
 

@@ -6,8 +6,8 @@
 //! to it must have been sent (bookmarkable). Once everything is drained, no event may be missing (reliable),
 //! unless the watch was cancelled as compacted, which requires that an event it needs is compacted.
 
-use crate::log::{Log, World, line};
 use crate::seeds::seeds;
+use crate::watch::log::{Log, World, line};
 use bytes::Bytes;
 use quorate_core::kv::auth::Caller;
 use quorate_core::kv::mvcc::{Event, EventKind};
@@ -88,7 +88,7 @@ impl Run {
             progress_interval: INTERVAL,
         };
         let world = World::new(limits);
-        let streams = BTreeMap::from([(crate::log::STREAM, ModelStream::default())]);
+        let streams = BTreeMap::from([(crate::watch::log::STREAM, ModelStream::default())]);
         Self { seed, rng, view: world.log.clone(), world, limits, streams, reached: BTreeSet::new() }
     }
 

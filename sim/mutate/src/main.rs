@@ -82,7 +82,7 @@ enum Planted {
     },
     /// Build a real member for each bug in sim/mutants, for `chaos --server`, and print their folder
     Members,
-    /// Build `quorate` with the patch tests/slow/later-release.yaml, for the test of upgrades, and print its path
+    /// Build `quorate` with the patch tests/heavy/later-release.yaml, for the test of upgrades, and print its path
     LaterRelease,
 }
 

@@ -13,8 +13,9 @@ pub struct Mutant {
     #[serde(skip)]
     pub name: String,
     pub harm: String,
-    /// For a bug that simulated clusters rarely show: the test in `core/tests/properties` that must fail, or `scenarios::`
-    /// and one in `core/tests/scenarios`. For a bug of the client: `recipes::` and the test in `node/client/tests/simulated`.
+    /// For a bug that simulated clusters rarely show: the test in `core/tests` that must fail, such as
+    /// `properties::wal::a_cut_segment_is_rejected`.
+    /// For a bug of the client: `recipes::` and the test in `node/client/tests/simulated`.
     /// For a bug that needs certain messages to be lost: `exploration`, with a row in `sim/src/explore/mutants.rs`.
     pub test: Option<String>,
     pub changes: Vec<Change>,

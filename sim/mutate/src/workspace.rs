@@ -15,16 +15,14 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// The sources of the simulator, the tests that mutants name and the simulated recipes, besides the manifest and the lock
 /// file of the workspace.
-const COPIED: [&str; 22] = [
+const COPIED: [&str; 20] = [
     "core/Cargo.toml",
     "core/benches",
     "core/etcd",
     "core/knobs",
     "core/src",
     "core/testkit",
-    "core/tests/properties",
-    "core/tests/scenarios",
-    "core/tests/support",
+    "core/tests",
     "node/client",
     "node/wire",
     "sim/Cargo.toml",
@@ -39,7 +37,7 @@ const COPIED: [&str; 22] = [
     "web/proto",
     "web/src",
 ];
-const LATER_RELEASE: &str = "tests/slow/later-release.yaml";
+const LATER_RELEASE: &str = "tests/heavy/later-release.yaml";
 /// The copy has the profile of this tool, so `cargo run --release -p mutate` runs an optimised simulator.
 const PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "release" };
 const PROGRAMS: &str = if cfg!(debug_assertions) { "target/debug" } else { "target/release" };
@@ -160,9 +158,6 @@ fn build_quickly(
         &format!("--bin={program}"),
         "--test=tidy",
         &format!("--config=build.build-dir={:?}", root.join("target")),
-        "--config=profile.dev.package.quorate-core.opt-level=0",
-        "--config=profile.dev.package.quorate-testkit.opt-level=0",
-        "--config=profile.dev.package.sim.opt-level=0",
     ];
     eprintln!("building `{program}` in {}", copy.display());
     match cargo(&copy, &arguments)? {

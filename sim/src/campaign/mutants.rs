@@ -129,17 +129,14 @@ fn test_finds(test: &str, name: &str, switch: usize) -> Result<bool, String> {
     Ok(fails)
 }
 
-/// Runs one test of `core/tests/properties`, or with `scenarios::` of `core/tests/scenarios`, in the copy, with these
-/// switches on.
+/// Runs one test of `core/tests` in the copy, with these switches on.
 fn test_passes(test: &str, planted: &str) -> Result<bool, String> {
     let variables = [
         ("PLANT", planted),
         ("PROPTEST_MAX_SHRINK_ITERS", "0"),
         ("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1"),
     ];
-    let (program, test) =
-        test.strip_prefix("scenarios::").map_or(("properties", test), |test| ("scenarios", test));
-    Ok(failure_of(["quorate-core", program, test], &variables)?.is_none())
+    Ok(failure_of(["quorate-core", "actors", test], &variables)?.is_none())
 }
 
 /// Searches a seed of the simulated recipes that fails with the mutant, and passes without it.

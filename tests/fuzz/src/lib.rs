@@ -4,6 +4,8 @@
 mod api;
 mod cluster;
 mod operator;
+#[cfg(test)]
+mod tests;
 
 /// Parses arbitrary bytes and panics if an invariant is violated.
 pub type Reader = fn(&[u8]);

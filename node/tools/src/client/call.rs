@@ -3,7 +3,10 @@
 
 use super::{Channel, Client};
 use crate::failure::{BAD_CONNECTION, FAILED, Failure};
-use futures::{FutureExt as _, future::{LocalBoxFuture, join_all}};
+use futures::{
+    FutureExt as _,
+    future::{LocalBoxFuture, join_all},
+};
 use prost::Message;
 use quorate_client::transport::{self, NO_LEADER};
 use quorate_node::client::{IS_LEARNER, cause};
@@ -59,7 +62,8 @@ impl Client {
         let response = Cell::new(None);
         let (request, send, received) = (&request, &send, &response);
         let send = |channel| {
-            let sending = async move { send(channel, request.clone()).await.map(|of| received.set(Some(of))) };
+            let sending =
+                async move { send(channel, request.clone()).await.map(|of| received.set(Some(of))) };
             sending.boxed_local()
         };
         self.send_with_failover(effect, request.encoded_len(), &send).await?;

@@ -12,8 +12,6 @@ mod ranges;
 mod replacements;
 mod row_room;
 mod scrubs;
-#[path = "../support/seeds.rs"]
-mod seeds;
 mod simulated_disk;
 mod store;
 mod wal;

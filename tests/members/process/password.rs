@@ -1,6 +1,6 @@
 //! The prompt for a password on a terminal.
 
-use super::QUORATE;
+use super::quorate;
 use nix::{
     pty::openpty,
     sys::termios::{LocalFlags, tcgetattr},
@@ -15,7 +15,7 @@ use std::{
 fn ctrl_c_at_the_prompt_restores_the_echo() {
     let terminal = openpty(None, None).unwrap();
     let echoes = || tcgetattr(&terminal.slave).unwrap().local_flags.contains(LocalFlags::ECHO);
-    let mut command = Command::new(QUORATE);
+    let mut command = Command::new(quorate());
     command.args(["get", "key", "--user", "ann"]).env_clear().stdin(terminal.slave.try_clone().unwrap());
     let mut running = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     running.stdout.as_mut().unwrap().read_exact(&mut [0; "Password: ".len()]).unwrap();

@@ -1,5 +1,6 @@
 //! Commands end quietly when the reader of their output has closed the pipe, as `quorate --help | head` does.
 
+use super::quorate;
 use std::{
     io::pipe,
     process::{Command, Output},
@@ -9,7 +10,7 @@ use std::{
 fn run_unread(arguments: &[&str]) -> Output {
     let (reader, writer) = pipe().unwrap();
     drop(reader);
-    Command::new(env!("CARGO_BIN_EXE_quorate")).args(arguments).env_clear().stdout(writer).output().unwrap()
+    Command::new(quorate()).args(arguments).env_clear().stdout(writer).output().unwrap()
 }
 
 #[test]
@@ -43,11 +44,6 @@ fn a_command_with_output_fails_quietly_when_the_pipe_is_closed() {
 fn a_usage_error_has_its_exit_code_when_standard_error_is_closed() {
     let (reader, writer) = pipe().unwrap();
     drop(reader);
-    let status = Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .arg("--no-such-flag")
-        .env_clear()
-        .stderr(writer)
-        .status()
-        .unwrap();
+    let status = Command::new(quorate()).arg("--no-such-flag").env_clear().stderr(writer).status().unwrap();
     assert_eq!(status.code(), Some(2));
 }

@@ -22,9 +22,5 @@ mod model;
 mod opening;
 mod quotas;
 mod releases;
-#[path = "../support/rows.rs"]
-mod rows;
-#[path = "../support/seeds.rs"]
-mod seeds;
 mod size_limits;
 mod validation;

@@ -1,22 +1,27 @@
-//! Tests of the process of one member.
+//! The process of a member or a command: its threads, its terminal, its help and its metrics.
 
+mod allocator;
+mod closed_pipe;
 mod demo;
 mod file_size_limit;
 mod help;
+mod logs_on_a_terminal;
 mod member_names;
 mod metrics_page;
+mod missing_features;
 mod password;
-#[path = "../../../../tests/src/ports.rs"]
-mod ports;
 mod thread_names;
 
+use harness::{ports, programs};
 use std::{
     io::{BufRead, BufReader},
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
 
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+fn quorate() -> PathBuf {
+    programs::quorate().unwrap()
+}
 
 /// Adds the flags of a member with free ports and its data below `folder`. Returns its address for clients.
 fn add_flags(command: &mut Command, folder: &Path) -> String {
@@ -43,7 +48,7 @@ struct Member {
 impl Member {
     /// Returns when the member serves clients.
     fn start(folder: &Path, flags: &[&str]) -> Self {
-        let mut command = Command::new(QUORATE);
+        let mut command = Command::new(quorate());
         let address = add_flags(&mut command, folder);
         let process = command.args(flags).current_dir(folder).stderr(Stdio::piped()).spawn().unwrap();
         let mut member = Self { process, address, log: String::new() };

@@ -1,5 +1,6 @@
 //! A member with settings logs JSON, also on a terminal, because programs read logs through one.
 
+use super::quorate;
 use nix::pty::openpty;
 use std::{
     fs::File,
@@ -14,7 +15,7 @@ const FLAGS: &str = "--listen-client-urls=http://127.0.0.1:0 --listen-peer-urls=
 /// A member that cannot start, because its data directory is a file or a default port is in use.
 fn failing_member(folder: &Path) -> Command {
     File::create(folder.join("default.etcd")).unwrap();
-    let mut member = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut member = Command::new(quorate());
     member.current_dir(folder).env_clear().stdin(Stdio::null());
     member
 }

@@ -1,7 +1,7 @@
 //! A member that cannot write any more exits with an error that names the file. `RLIMIT_FSIZE` simulates a
 //! full file system.
 
-use crate::{QUORATE, add_flags};
+use super::{add_flags, quorate};
 use std::process::Command;
 
 #[test]
@@ -9,7 +9,7 @@ fn a_member_that_cannot_write_exits_and_names_the_file() {
     let folder = tempfile::tempdir().unwrap();
     // The unit is 512 or 1,024 bytes. In both cases the limit is below the size of the first log segment.
     let mut command = Command::new("sh");
-    add_flags(command.args(["-c", r#"ulimit -f 512 && exec "$0" "$@""#, QUORATE]), folder.path());
+    add_flags(command.args(["-c", r#"ulimit -f 512 && exec "$0" "$@""#]).arg(quorate()), folder.path());
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{}: {text}", output.status);

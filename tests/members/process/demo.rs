@@ -1,6 +1,6 @@
 //! `quorate demo` with its three real members.
 
-use crate::QUORATE;
+use super::quorate;
 use nix::{
     pty::openpty,
     sys::{
@@ -91,7 +91,7 @@ fn a_killed_demo_leaves_no_member_and_the_next_restores_its_terminal() {
 
 /// The variables would break a member or a client that reads them.
 fn command(folder: &Path) -> Command {
-    let mut command = Command::new(QUORATE);
+    let mut command = Command::new(quorate());
     command.args(["demo", "--free-ports"]).env_clear().env("TMPDIR", folder);
     command.env("ETCD_CONFIG_FILE", "/missing").env("ETCDCTL_CERT", "/missing");
     command

@@ -1,5 +1,6 @@
 //! Errors about features that only etcd has name the feature and its replacement.
 
+use super::quorate;
 use std::process::Command;
 
 const UNIX_ADVICE: &str =
@@ -8,7 +9,7 @@ const UNIX_ADVICE: &str =
 /// Runs a command line that must fail with exit code 1, and returns its error output.
 fn error_of(line: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(quorate());
     let output = command.args(line.split_whitespace()).current_dir(&folder).env_clear().output().unwrap();
     let text = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{line}: {text}");

@@ -1,11 +1,11 @@
 //! The help, suggestions, completions and man pages cover the member and the commands.
 
-use super::QUORATE;
+use super::quorate;
 use std::{fs, process::Command};
 
 /// Standard output after a success, otherwise standard error.
 fn run(arguments: &[&str], exit: i32) -> String {
-    let output = Command::new(QUORATE).args(arguments).env_clear().output().unwrap();
+    let output = Command::new(quorate()).args(arguments).env_clear().output().unwrap();
     assert_eq!(output.status.code(), Some(exit), "{arguments:?}: {output:?}");
     String::from_utf8(if exit == 0 { output.stdout } else { output.stderr }).unwrap()
 }

@@ -18,12 +18,10 @@ const TOO_OLD: &str = "the cluster belongs to a newer release";
 const NEW_FIELD_KEY: &str = "later-release/key";
 const REMINDER: &str = "The upgrade is not final";
 
-/// The patched build. `.ci/run` names it in a variable, because its builds in the background would lock cargo out.
+/// The patched build.
 static PATCHED: LazyLock<PathBuf> = LazyLock::new(|| {
-    let built = std::env::var("QUORATE_LATER").or_else(|_| {
-        let arguments = ["run", "--quiet", "-p", "mutate", "--", "later-release"];
-        programs::output(programs::cargo().args(arguments).current_dir(programs::workspace()))
-    });
+    let arguments = ["run", "--quiet", "-p", "mutate", "--", "later-release"];
+    let built = programs::output(programs::cargo().args(arguments).current_dir(programs::workspace()));
     programs::workspace().join(built.expect("the later release builds").trim_end())
 });
 

@@ -1,7 +1,7 @@
 //! Generates the tables of docs/reference/metrics.md from the metrics that a member and its backup export.
 //! A metric with labels is exported only after its first event, so this test causes these events.
 
-use crate::{Member, QUORATE};
+use super::{Member, quorate};
 use harness::pages;
 use prometheus_client::{encoding::text::encode, registry::Registry};
 use quorate_core::{
@@ -53,7 +53,7 @@ fn of_a_member() -> String {
     let folder = tempfile::tempdir().unwrap();
     let flags = ["--metrics=extensive", "--audit-log=audit", "--enable-distributed-tracing"];
     let member = Member::start(folder.path(), &flags);
-    let backup = Command::new(QUORATE)
+    let backup = Command::new(quorate())
         .args("backup --once --to=backup --metrics-file=backup.prom --endpoints".split(' '))
         .arg(&member.address)
         .current_dir(&folder)
@@ -61,7 +61,7 @@ fn of_a_member() -> String {
         .output()
         .unwrap();
     assert!(backup.status.success(), "{backup:?}");
-    let mut quota = Command::new(QUORATE);
+    let mut quota = Command::new(quorate());
     let quota = quota
         .args("quota set a --keys=9 --endpoints".split(' '))
         .arg(&member.address)
@@ -145,8 +145,7 @@ fn heading(name: &str) -> &'static str {
 fn metrics_page_lists_the_metrics_of_a_member() {
     const BEGIN: &str = "generated from the metrics of a member. -->\n";
     const END: &str = "\n<!-- End of the generated tables. -->\n";
-    let path =
-        std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo") + "/../../docs/reference/metrics.md";
+    let path = harness::programs::workspace().join("docs/reference/metrics.md");
     let page = fs::read_to_string(&path).unwrap();
     let text = of_a_member() + &of_peers();
     let before = page.split_once(BEGIN).expect(BEGIN).0;
@@ -162,7 +161,7 @@ fn metrics_page_lists_the_metrics_of_a_member() {
     for (part, is_exported) in [(notes, true), (omitted, false)] {
         let cells = part.lines().filter_map(|row| row.strip_prefix("| ")?.split(" | ").next());
         for name in cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)) {
-            assert_eq!(rows.contains_key(name), is_exported, "correct the row of {name} in {path}");
+            assert_eq!(rows.contains_key(name), is_exported, "correct the row of {name} in {path:?}");
         }
     }
     let expected = format!("{before}{BEGIN}{tables}{END}{after}");

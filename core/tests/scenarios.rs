@@ -57,8 +57,6 @@ mod proposals_and_reads_are_limited;
 mod proposals_of_one_flush_share_a_write;
 mod randomised_runs_keep_every_safety_property;
 mod reads_pending_at_a_leader_change_fail;
-#[path = "../support/seeds.rs"]
-mod seeds;
 mod several_voters_change_at_once_by_a_joint_configuration;
 mod slow_disks_cost_no_extra_election;
 mod strict_reconfig_check_rejects_changes_that_lose_the_quorum;

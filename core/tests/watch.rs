@@ -4,5 +4,3 @@ mod delivery;
 mod limits;
 mod log;
 mod model;
-#[path = "../support/seeds.rs"]
-mod seeds;
