@@ -3,7 +3,7 @@
 
 use harness::programs;
 use libtest_mimic::{Arguments, Failed, Trial};
-use std::{env, process::Command};
+use std::env;
 
 fn main() {
     let names = env::var("QUORATE_STAGES").expect("QUORATE_STAGES names the stages: run .ci/run instead");

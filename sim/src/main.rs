@@ -66,7 +66,7 @@ fn main() -> ExitCode {
     flags.push_str(" --cfg madsim");
     let mut command = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(["run", "--quiet", "--manifest-path"]).arg(directory.join("Cargo.toml"));
-    if !cfg!(debug_assertions) {
+    if std::env::current_exe().is_ok_and(|program| program.ends_with("release/sim")) {
         command.arg("--release");
     }
     // A separate target directory, so that the two sets of flags do not evict each other's builds.

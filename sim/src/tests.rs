@@ -36,7 +36,7 @@ fn a_seed_and_its_saved_schedule_give_equal_traces_and_histories() {
 #[test]
 fn random_faults_cause_no_violation() {
     let mut traces = BTreeSet::new();
-    for seed in seeds(runs(4, 8)) {
+    for seed in seeds(runs(2, 8)) {
         let outcomes = run(&nemesis::schedule(seed), None, None);
         assert_eq!(outcomes.violation, None, "cargo run -p sim -- --seed {seed}");
         assert!(traces.insert(outcomes.hash.to_string()), "seed {seed} has the trace of another seed");

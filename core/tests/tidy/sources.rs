@@ -22,12 +22,12 @@ fn core_is_compiled_without_std_and_unsafe_code() {
     }
 }
 
+/// The gate runs the simulator in a release build, and the profile `dev` turns debug assertions off for most packages.
 #[test]
-fn a_release_build_of_the_simulator_keeps_all_assertions() {
-    let is_simulated = |path: &str| ["core/src/", "sim/", "web/src/"].iter().any(|at| path.starts_with(at));
+fn no_assertion_depends_on_the_profile() {
     let only_in_debug = ["debug_assert!(", "debug_assert_", "#[cfg(debug_assertions)]"];
     assert_no_file(
-        |file| is_simulated(&file.path) && only_in_debug.iter().any(|text| file.text.contains(text)),
+        |file| file.path != file!() && only_in_debug.iter().any(|text| file.text.contains(text)),
         "use `assert!`, or in core `test_assert!` or the feature test-hooks",
     );
 }

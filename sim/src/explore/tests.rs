@@ -18,20 +18,8 @@ fn explored(scope: &str, has_shortcuts: bool) -> Search {
 }
 
 #[test]
-fn every_state_of_the_small_scope_is_safe() {
-    let search = explored("small", true);
-    assert!(search.count() > 10_000, "{} states", search.count());
-}
-
-#[test]
 fn every_state_of_one_membership_change_is_safe() {
     let search = explored("elected,changes=1,crashes=1", true);
-    assert!(search.count() > 1_000, "{} states", search.count());
-}
-
-#[test]
-fn every_state_with_an_old_disk_keeps_the_promises_of_receipts() {
-    let search = explored("old-disks", true);
     assert!(search.count() > 1_000, "{} states", search.count());
 }
 
@@ -97,5 +85,23 @@ fn page_lists_the_bounds_of_every_named_scope() {
     let page = include_str!("../../../docs/testing/exploration.md");
     for (name, bounds) in NAMED {
         assert!(page.contains(&format!("| `{name}` | `{bounds}` |")), "{name}");
+    }
+}
+
+/// These searches need an optimised build: see `sim/src/tests/slow.rs`.
+#[cfg(feature = "slow-tests")]
+mod slow {
+    use super::explored;
+
+    #[test]
+    fn every_state_of_the_small_scope_is_safe() {
+        let search = explored("small", true);
+        assert!(search.count() > 10_000, "{} states", search.count());
+    }
+
+    #[test]
+    fn every_state_with_an_old_disk_keeps_the_promises_of_receipts() {
+        let search = explored("old-disks", true);
+        assert!(search.count() > 1_000, "{} states", search.count());
     }
 }
