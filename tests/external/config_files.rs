@@ -11,8 +11,7 @@ use std::fs;
 /// Each file begins like this. The words in capitals are replaced.
 const BASE: &str = "name: m1\ndata-dir: $DATA\nlisten-client-urls: http://$PLAIN,https://$SECURE\n\
                     listen-peer-urls: https://$PEER\ninitial-advertise-peer-urls: https://$PEER\n\
-                    initial-cluster: m1=https://$PEER\nheartbeat-interval: 20\nelection-timeout: 100\n\
-                    template: &trust {trusted-ca-file: $OTHER}\n";
+                    initial-cluster: m1=https://$PEER\nheartbeat-interval: 20\nelection-timeout: 100\n";
 
 /// Lines in a block for TLS, after those for its certificate.
 const INSIDE: [&[&str]; 10] = [
@@ -21,25 +20,26 @@ const INSIDE: [&[&str]; 10] = [
     &["Trusted-CA-File: $CA", "Client-Cert-Auth: yes"],
     &["trusted-ca-file: $OTHER", "trusted-ca-file: $CA"],
     &["trusted-ca-file: $CA", "TRUSTED-CA-FILE: $OTHER"],
-    &["trusted-ca-file: $CA", "<<: *trust"],
-    &["<<: *trust", "trusted-ca-file: $CA"],
+    &["trusted-ca-file: $CA", "<<: {trusted-ca-file: $OTHER}"],
+    &["<<: {trusted-ca-file: $OTHER}", "trusted-ca-file: $CA"],
     &["trusted-ca-file: $CA", "allowed-cn: [app]"],
-    &["trusted-ca-file: $CA", "peer-trusted-ca-file: $OTHER", "inner: {trusted-ca-file: $OTHER}"],
-    &["Trusted-Ca-File: $CA", "trusted-ca-file:", "client-cert-allowed-cn: nobody"],
+    &["trusted-ca-file: $CA", "peer-cert-file: missing", "inner: {cert-file: missing}"],
+    &["Trusted-Ca-File: $CA", "trusted-ca-file:", "client-cert-allowed-cn: ''"],
 ];
 
 /// Lines after the blocks.
 const OUTSIDE: [&str; 10] = [
     "",
-    "trusted-ca-file: $OTHER\npeer-trusted-ca-file: $OTHER",
-    "client-cert-auth: true\npeer-cert-allowed-cn: nobody",
+    "trusted-ca-file:\npeer-trusted-ca-file: ''",
+    "client-cert-auth: false\nsnapshot_count: 1",
     "cert-file: missing\nexperimental-peer-skip-client-san-verification: true",
     "Client-Transport-Security: {trusted-ca-file: $OTHER}",
     "quota-backend-bytes: 0\nquota-backend-bytes: 8e+09",
     "Quota-Backend-Bytes: 8_589_934_592\nproxy: off\npre-vote: no",
     "quota-backend-bytes: 010000000000\n---",
-    "---\nquota-backend-bytes: 1\nclient-transport-security: {trusted-ca-file: $OTHER}",
-    "ClientTLSInfo: {AllowedCN: app}\nclient-transport-security: {cert-file: $CERT, key-file: $KEY, trusted-ca-file: $CA}",
+    "---\nquota-backend-bytes: 1\nclient-transport-security: {cert-file: missing}",
+    "ClientTLSInfo: {AllowedCN: app}\nclient-transport-security: {cert-file: $CERT, key-file: $KEY, trusted-ca-file: $CA, \
+     client-cert-auth: true}",
 ];
 
 /// The ways in which editors save a file.
@@ -51,13 +51,20 @@ const SAVED: [fn(String) -> Vec<u8>; 4] = [
 ];
 
 /// Files that mean something else, each with its reason. docs/reference/differences.md has them, too.
-const DIFFERENT: [(&[&str], &str, &str); 4] = [
+const DIFFERENT: [(&[&str], &str, &str); 7] = [
     (
         &["trusted-ca-file: $CA"],
         "client-crl-file: $REVOKED",
         "etcd has no documented setting for such a list",
     ),
     (&["trusted-ca-file: $CA", "allowed-cn: ['app,stranger']"], "", "a flag cannot express this name"),
+    (&[], "trusted-ca-file: $CA\nclient-cert-auth: true", "etcd ignores settings beside their block"),
+    (&["trusted_ca_file: $CA"], "", "etcd ignores a misspelt setting"),
+    (
+        &["trusted-ca-file: $CA"],
+        "client-transport-security: {cert-file: $CERT, key-file: $KEY}",
+        "etcd ignores the first of two blocks",
+    ),
     (&[], "proxy: on", "etcd 3.5 would run as a proxy"),
     (&[], "auth-token: ''", "etcd would accept no password"),
 ];

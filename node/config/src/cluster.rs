@@ -26,7 +26,7 @@ pub(super) struct MemberFlags {
     #[arg(long)]
     pub wal_dir: Option<PathBuf>,
     /// YAML or JSON file with all settings, in the format of etcd. Other flags and the environment are then
-    /// ignored
+    /// ignored, but one that protects the data, such as --encryption-key-file, stops the start
     #[arg(long)]
     pub config_file: Option<PathBuf>,
     /// URLs to serve clients on, comma separated

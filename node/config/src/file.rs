@@ -1,10 +1,13 @@
 //! `--config-file`: the settings of a member as YAML or JSON. A file means what it means in etcd, and may also have
-//! the flags that only Quorate has.
+//! the flags that only Quorate has. The module `protection` checks the parts that this reading ignores.
 
 mod document;
 
 use crate::{
     flags::{self, Flag, Kind, Support},
+    notation::has_secure_url,
+    protection::{Mention, NEVER_EMPTY, Place},
+    spelling::flags_meant_by,
     text_file::{self, TEXT_BYTES_MAX},
 };
 use anyhow::{Context, Result, bail, ensure};
@@ -67,6 +70,14 @@ fn in_blocks() -> impl Iterator<Item = (&'static str, &'static str, &'static str
     tls.chain(NESTED)
 }
 
+/// The name of a flag's setting and its block, for errors.
+pub(super) fn place_of(flag: &str) -> String {
+    match in_blocks().find(|(.., known)| *known == flag) {
+        Some((block, inner, _)) => format!("`{inner}` in the block `{block}`"),
+        None => format!("`{flag}` at the top level"),
+    }
+}
+
 /// The content of a configuration file.
 #[derive(PartialEq, Eq, Debug, Default)]
 pub struct FileSettings {
@@ -74,6 +85,8 @@ pub struct FileSettings {
     pub values: BTreeMap<&'static str, String>,
     /// The parts without an effect, for warnings.
     pub ignored: Vec<String>,
+    /// Every value in the file that may stand for a flag, whether it counts or not.
+    pub(super) mentions: Vec<Mention>,
 }
 
 impl FileSettings {
@@ -88,15 +101,19 @@ impl FileSettings {
     /// # Errors
     /// Invalid YAML, or a setting with a value of the wrong kind.
     pub fn parse(text: &str) -> Result<Self> {
-        let (first, has_more) = document::parse(text)?;
+        let (first, later) = document::parse(text)?;
         let mut known = Self::default();
-        known.ignored.extend(has_more.then(|| "everything after the first YAML document".to_owned()));
-        let settings = match first {
-            Node::Null => BTreeMap::new(),
-            Node::Map(settings) => settings,
+        known
+            .ignored
+            .extend((!later.is_empty()).then(|| "everything after the first YAML document".to_owned()));
+        for document in [&first].into_iter().chain(&later) {
+            known.note_mentions(&mut Vec::new(), document);
+        }
+        let mut settings = match &first {
+            Node::Null => Vec::new(),
+            Node::Map(entries) => last_entries(entries),
             _ => bail!("expected lines of the form `NAME: VALUE`"),
         };
-        let mut settings = Vec::from_iter(settings.iter().map(|(name, value)| (folded(name), value)));
         // The older name of a flag is applied first, so that the newer name wins.
         settings.sort_by_key(|(name, _)| !name.starts_with("experimental-"));
         let mut outside = Vec::new();
@@ -122,16 +139,49 @@ impl FileSettings {
         Ok(known)
     }
 
+    /// `path` has the names that lead to `node`.
+    fn note_mentions(&mut self, path: &mut Vec<String>, node: &Node) {
+        let text = |node: &Node| match node {
+            Node::Text(text) | Node::Number(text) => Some(text.clone()),
+            Node::Boolean(value) => Some(value.to_string()),
+            Node::Null | Node::List(_) | Node::Map(_) => None,
+        };
+        let value = match node {
+            Node::Map(entries) => {
+                for (name, value) in entries {
+                    path.push(name.clone());
+                    self.note_mentions(path, value);
+                    path.pop();
+                }
+                return;
+            }
+            Node::List(items) => {
+                for item in items.iter().filter(|item| text(item).is_none()) {
+                    self.note_mentions(path, item);
+                }
+                Vec::from_iter(items.iter().filter_map(text)).join(",")
+            }
+            _ => text(node).unwrap_or_default(),
+        };
+        let Some((name, blocks)) = path.split_last() else { return };
+        let (flags, place) = match flag_at(&folded(&blocks.join(".")), &folded(name)) {
+            Some(flag) => (vec![flag], Place::Right),
+            None => (flags_meant_by(blocks, name), Place::Wrong),
+        };
+        if !flags.is_empty() {
+            self.mentions.push(Mention { source: path.join("."), flags, value, place });
+        }
+    }
+
     fn needs(&self, block: &str) -> bool {
         let any = |flags: &[&str], test: fn(&str) -> bool| {
             flags.iter().filter_map(|flag| self.values.get(flag)).any(|value| test(value))
         };
-        let is_secure = |urls: &str| urls.contains("https:") || urls.contains("unixs:");
         match block {
             CLIENTS => {
-                any(&["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"], is_secure)
+                any(&["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"], has_secure_url)
             }
-            PEERS => any(&["listen-peer-urls"], is_secure),
+            PEERS => any(&["listen-peer-urls"], has_secure_url),
             "socket-options" => true,
             _ => !any(&["initial-cluster", "discovery-srv"], |_| true),
         }
@@ -140,17 +190,15 @@ impl FileSettings {
     /// `parent` has the names of the enclosing blocks, separated by dots.
     fn set_nested(&mut self, parent: &str, name: &str, value: &Node) -> Result<()> {
         let path = &if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") };
-        let places = || in_blocks().chain(RESTRICTIONS);
-        let place = places().find(|&(block, inner, _)| (block, inner) == (parent, name));
-        match (place, value) {
-            (Some((.., flag)), _) => self.set(&flags::find(flag).expect("a known flag"), path, value)?,
-            _ if name.contains('.') || places().all(|(block, ..)| block != path) => {
+        match (flag_at(parent, name), value) {
+            (Some(flag), _) => self.set(&flags::find(flag).expect("a known flag"), path, value)?,
+            _ if name.contains('.') || in_blocks().chain(RESTRICTIONS).all(|(block, ..)| block != path) => {
                 self.ignored.push(format!("the unknown setting {path}"));
             }
             (None, Node::Null) => {}
-            (None, Node::Map(settings)) => {
-                for (name, value) in settings {
-                    self.set_nested(path, &folded(name), value)?;
+            (None, Node::Map(entries)) => {
+                for (name, value) in last_entries(entries) {
+                    self.set_nested(path, &name, value)?;
                 }
             }
             _ => bail!("{path} must be a block of indented lines of the form `NAME: VALUE`"),
@@ -160,7 +208,12 @@ impl FileSettings {
 
     /// A null changes nothing, and an empty value selects the default.
     fn set(&mut self, flag: &Flag<'static>, name: &str, value: &Node) -> Result<()> {
+        // These stay empty, so that the check of the flag rejects them. With an empty token type, etcd accepts no
+        // password.
+        let needs_value = NEVER_EMPTY.iter().any(|(name, _)| *name == flag.name);
+        let keeps_empty = needs_value || flag.name == "auth-token";
         let text = match value {
+            Node::Null if needs_value => String::new(),
             Node::Null => return Ok(()),
             // Go writes durations to JSON as nanoseconds.
             Node::Number(nanos) if flag.kind == Kind::Duration => format!("{nanos}ns"),
@@ -182,14 +235,29 @@ impl FileSettings {
             }
             value => plain(name, value)?.to_owned(),
         };
-        // With an empty token type, etcd accepts no password. The parser of the flag rejects it.
-        if text.is_empty() && flag.name != "auth-token" {
+        if text.is_empty() && !keeps_empty {
             self.values.remove(flag.name);
         } else {
             self.values.insert(flag.name, text);
         }
         Ok(())
     }
+}
+
+/// The flag that a setting always sets in this block. The top level is the empty block.
+fn flag_at(block: &str, name: &str) -> Option<&'static str> {
+    if block.is_empty() {
+        let flag = flags::find(name)?.name;
+        return in_blocks().all(|(.., known)| known != flag).then_some(flag);
+    }
+    let mut places = in_blocks().chain(RESTRICTIONS);
+    places.find(|&(outer, inner, _)| (outer, inner) == (block, name)).map(|(.., flag)| flag)
+}
+
+/// The last entry of each name, in the order in which etcd applies them, and with [`folded`] names.
+fn last_entries(entries: &[(String, Node)]) -> Vec<(String, &Node)> {
+    let last = BTreeMap::from_iter(entries.iter().map(|(name, value)| (name, value)));
+    last.into_iter().map(|(name, value)| (folded(name), value)).collect()
 }
 
 /// Go compares names without regard to case. Two letters outside of ASCII count as `k` and `s` for that.

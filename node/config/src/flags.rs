@@ -25,6 +25,11 @@ pub const ETCD_VERSION: &str = "3.7.5";
 /// A flag with this `value_name` is secret: reports and pages hide its value.
 pub(super) const SECRET: &str = "SECRET";
 
+// The headings of the flags for TLS.
+pub(super) const CLIENT_TLS: &str = "TLS for clients";
+pub(super) const PEER_TLS: &str = "TLS between members";
+pub(super) const ALL_TLS: &str = "All TLS connections";
+
 #[derive(Args)]
 pub(super) struct Flags {
     #[command(flatten, next_help_heading = "Member")]
@@ -37,11 +42,11 @@ pub(super) struct Flags {
     pub storage: StorageFlags,
     #[command(flatten, next_help_heading = "Backup and restore")]
     pub backup: BackupSettings,
-    #[command(flatten, next_help_heading = "TLS for clients")]
+    #[command(flatten, next_help_heading = CLIENT_TLS)]
     pub client_tls: ClientTlsFlags,
-    #[command(flatten, next_help_heading = "TLS between members")]
+    #[command(flatten, next_help_heading = PEER_TLS)]
     pub peer_tls: PeerTlsFlags,
-    #[command(flatten, next_help_heading = "All TLS connections")]
+    #[command(flatten, next_help_heading = ALL_TLS)]
     pub tls: TlsFlags,
     #[command(flatten, next_help_heading = "Authentication")]
     pub auth: AuthFlags,

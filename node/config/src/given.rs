@@ -65,9 +65,7 @@ impl Given {
     pub fn source(&self, name: &str) -> String {
         match &self.file {
             Some(file) => format!("{name} in {}", file.display()),
-            None if self.from_environment.contains(name) => {
-                format!("ETCD_{}", name.to_uppercase().replace('-', "_"))
-            }
+            None if self.from_environment.contains(name) => variable(name),
             None => format!("--{name}"),
         }
     }
@@ -87,4 +85,9 @@ impl Given {
         };
         UsageError::new(message, exit)
     }
+}
+
+/// The environment variable of a flag.
+pub(super) fn variable(flag: &str) -> String {
+    format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }

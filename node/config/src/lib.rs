@@ -25,10 +25,12 @@ pub mod identity;
 mod logs;
 pub mod memory;
 mod notation;
+mod protection;
 pub mod release;
 pub mod resolve;
 mod security;
 mod sources;
+mod spelling;
 mod storage;
 pub mod text_file;
 pub mod tls;
@@ -405,16 +407,6 @@ fn check(flags: &Flags, given: &Given) -> Result<()> {
         given.file.is_some() || given.is_set("advertise-client-urls") || !given.is_set("listen-client-urls"),
         "--advertise-client-urls is required when --listen-client-urls is set explicitly"
     );
-    // An empty value probably comes from an unset variable, and would turn encryption off.
-    for (name, file) in [
-        ("encryption-key-file", &flags.storage.encryption_key_file),
-        ("backup-encryption-key-file", &flags.backup.backup_encryption_key_file),
-    ] {
-        ensure!(
-            file.is_some() || !given.is_set(name),
-            "--{name} is empty: give the path of the file with the master keys, or remove the flag"
-        );
-    }
     // etcd-manager of kOps reads a backup through a member with a Unix socket and --force-new-cluster.
     if !flags.cluster.force_new_cluster
         && let Some(url) = flags.member.listen_peer_urls.iter().find(|url| url.is_unix())

@@ -36,6 +36,11 @@ pub(super) fn listen_urls(text: &str) -> Result<Urls, ValueError> {
     Ok(urls)
 }
 
+/// Whether a list of URLs, or of members with their URLs, has one with TLS.
+pub(super) fn has_secure_url(text: &str) -> bool {
+    text.contains("https:") || text.contains("unixs:")
+}
+
 pub(super) fn list(text: &str) -> Result<List, Infallible> {
     Ok(text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect())
 }

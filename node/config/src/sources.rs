@@ -2,12 +2,18 @@
 
 use super::{
     file::FileSettings,
-    flags::{Kind, Support, find},
+    flags::{Flag, Kind, Support, find},
     given::{Given, UsageError},
     help::{self, Commands},
+    protection::{self, Mention, Place},
+    spelling::flags_meant_by,
 };
 use anyhow::{Result, bail, ensure};
 use std::{ffi::OsString, path::PathBuf};
+
+/// Package managers, container images and clients of etcd have these variables for their own use.
+const FOREIGN_VARIABLES: [&str; 5] =
+    ["ETCD_VERSION", "ETCD_HELP", "ETCD_UNSUPPORTED_ARCH", "ETCD_CA_FILE", "ETCD_CAFILE"];
 
 /// Reads the arguments (without the program's name) and the environment. The help lists `commands`.
 pub(super) fn read(
@@ -18,10 +24,11 @@ pub(super) fn read(
     let mut given = read_arguments(arguments, commands)?;
     let variable = environment.iter().find(|(name, value)| name == "ETCD_CONFIG_FILE" && !value.is_empty());
     let flag = given.values.remove("config-file").map(PathBuf::from);
-    match flag.or_else(|| variable.map(|(_, path)| path.into())) {
-        Some(file) => given = read_file(file, &given)?,
-        None => read_environment(environment, &mut given)?,
-    }
+    let mentions = match flag.or_else(|| variable.map(|(_, path)| path.into())) {
+        Some(file) => read_file(file, variables(environment), &mut given)?,
+        None => read_environment(variables(environment), &mut given)?,
+    };
+    protection::check(&mentions, &given)?;
     for (name, value) in &given.values {
         let Some(flag) = find(name).filter(|flag| !flag.is_default(value)) else { continue };
         let source = given.source(name);
@@ -76,32 +83,56 @@ fn read_arguments(arguments: Vec<OsString>, commands: fn() -> Commands) -> Resul
     if others.is_empty() { Ok(given) } else { Err(help::usage(others, commands())) }
 }
 
-/// As in etcd, a file replaces all other settings. Flags on the command line then cause a warning.
-fn read_file(file: PathBuf, beside: &Given) -> Result<Given> {
-    let FileSettings { values, ignored } = FileSettings::read(&file)?;
-    let ignored = ignored.iter().map(|part| format!("ignoring {part} in {} (--config-file)", file.display()));
-    let idle = beside.values.keys().map(|name| {
-        format!("ignoring --{name}: with --config-file={}, all settings come from the file", file.display())
-    });
-    Ok(Given { warnings: ignored.chain(idle).collect(), values, file: Some(file), ..Given::default() })
+/// As in etcd, a file replaces all other settings. Flags and variables then cause a warning.
+fn read_file(file: PathBuf, variables: Vec<(String, String)>, given: &mut Given) -> Result<Vec<Mention>> {
+    let FileSettings { values, ignored, mut mentions } = FileSettings::read(&file)?;
+    let path = file.display();
+    let mut warnings =
+        Vec::from_iter(ignored.iter().map(|part| format!("ignoring {part} in {path} (--config-file)")));
+    let arguments =
+        given.values.iter().map(|(name, value)| (format!("--{name}"), vec![*name], value.clone()));
+    let variables =
+        variables.into_iter().filter(|(name, _)| name != "ETCD_CONFIG_FILE").map(|(name, value)| {
+            let flags = flag_of(&name).map_or_else(|| flags_meant_by(&[], &name), |flag| vec![flag.name]);
+            (name, flags, value)
+        });
+    for (source, flags, value) in arguments.chain(variables).filter(|(_, flags, _)| !flags.is_empty()) {
+        warnings
+            .push(format!("ignoring {source}: with --config-file={path}, all settings come from the file"));
+        mentions.push(Mention { source, flags, value, place: Place::BesideFile });
+    }
+    *given = Given { warnings, values, file: Some(file), ..Given::default() };
+    Ok(mentions)
 }
 
-fn read_environment(environment: Vec<(OsString, OsString)>, given: &mut Given) -> Result<()> {
+/// The variables that may be meant for a member. As in etcd, an empty variable is not set.
+fn variables(environment: Vec<(OsString, OsString)>) -> Vec<(String, String)> {
     let mut found: Vec<(String, String)> = environment
         .into_iter()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
-        .filter(|(name, value)| name.starts_with("ETCD_") && !value.is_empty())
+        .filter(|(name, _)| name.starts_with("ETCD_") || name.starts_with("QUORATE_"))
+        .filter(|(name, value)| !value.is_empty() && !FOREIGN_VARIABLES.contains(&name.as_str()))
         .collect();
     // The older name is applied first, so that the newer name wins.
     found.sort_by_key(|(name, _)| (!name.starts_with("ETCD_EXPERIMENTAL_"), name.clone()));
-    for (name, value) in found {
-        // Package managers and container images set these for their own use.
-        if matches!(name.as_str(), "ETCD_VERSION" | "ETCD_HELP" | "ETCD_UNSUPPORTED_ARCH") {
-            continue;
-        }
-        let Some(flag) = find(&name["ETCD_".len()..].to_lowercase().replace('_', "-")) else {
-            // The value is not logged: container images pass passwords in such variables.
-            given.warnings.push(format!("unrecognized environment variable {name}"));
+    found
+}
+
+fn flag_of(variable: &str) -> Option<Flag<'static>> {
+    find(&variable.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-"))
+}
+
+/// Returns the variables that no flag has.
+fn read_environment(variables: Vec<(String, String)>, given: &mut Given) -> Result<Vec<Mention>> {
+    let mut unknown = Vec::new();
+    for (name, value) in variables {
+        let Some(flag) = flag_of(&name) else {
+            let flags = flags_meant_by(&[], &name);
+            if name.starts_with("ETCD_") || !flags.is_empty() {
+                // The value is not logged: container images pass passwords in such variables.
+                given.warnings.push(format!("unrecognized environment variable {name}"));
+            }
+            unknown.push(Mention { source: name, flags, value, place: Place::Wrong });
             continue;
         };
         ensure!(
@@ -112,5 +143,5 @@ fn read_environment(environment: Vec<(OsString, OsString)>, given: &mut Given) -
         given.values.insert(flag.name, value);
         given.from_environment.insert(flag.name);
     }
-    Ok(())
+    Ok(unknown)
 }

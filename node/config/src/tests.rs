@@ -5,7 +5,7 @@ pub(super) fn read(arguments: &[&str]) -> Result<Config, UsageError> {
     read_with(arguments, &[])
 }
 
-fn read_with(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Config, UsageError> {
+pub(super) fn read_with(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Config, UsageError> {
     Config::read(
         arguments.iter().map(OsString::from),
         environment.iter().map(|(name, value)| (name.into(), value.into())),
@@ -223,6 +223,8 @@ fn a_configuration_file_replaces_all_other_settings() {
     let warnings = [
         format!("ignoring the unknown setting odd in {path} (--config-file)"),
         format!("ignoring --name: with --config-file={path}, all settings come from the file"),
+        format!("ignoring ETCD_NAME: with --config-file={path}, all settings come from the file"),
+        format!("ignoring ETCD_SNAPSHOT_COUNT: with --config-file={path}, all settings come from the file"),
     ];
     assert_eq!(config.warnings, warnings);
     assert_eq!(read_with(&[], &[("ETCD_CONFIG_FILE", path)]).unwrap().name, "f");

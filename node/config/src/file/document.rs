@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{DuplicateKeyPolicy, MergeKeyPolicy, NonFiniteFloatPolicy, Options};
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 
 pub(super) enum Node {
     Null,
@@ -12,12 +12,12 @@ pub(super) enum Node {
     Number(String),
     Text(String),
     List(Vec<Self>),
-    /// etcd applies the settings in this order.
-    Map(BTreeMap<String, Self>),
+    /// A later entry replaces an earlier one of the same name, even if it comes from a merge (`<<`).
+    Map(Vec<(String, Self)>),
 }
 
-/// The first document, which alone counts, and whether a later one has content.
-pub(super) fn parse(text: &str) -> Result<(Node, bool)> {
+/// The first document, which alone counts, and the later ones that have content.
+pub(super) fn parse(text: &str) -> Result<(Node, Vec<Node>)> {
     let mut options = Options::default();
     options.duplicate_keys = DuplicateKeyPolicy::PassThrough;
     options.merge_keys = MergeKeyPolicy::AsOrdinary;
@@ -30,7 +30,19 @@ pub(super) fn parse(text: &str) -> Result<(Node, bool)> {
     let mut documents = serde_saphyr::read_with_options(&mut bytes, options);
     // The text of a YAML error already contains its cause.
     let first = documents.next().transpose().map_err(anyhow::Error::msg)?;
-    Ok((first.unwrap_or(Node::Null), documents.any(|later| !matches!(later, Ok(Node::Null)))))
+    let mut later = Vec::new();
+    for document in documents {
+        match document {
+            Ok(Node::Null) => {}
+            Ok(node) => later.push(node),
+            // etcd does not read this far, so a mistake is no error.
+            Err(_) => {
+                later.push(Node::Text(String::new()));
+                break;
+            }
+        }
+    }
+    Ok((first.unwrap_or(Node::Null), later))
 }
 
 impl<'de> Deserialize<'de> for Node {
@@ -80,15 +92,14 @@ impl<'de> Visitor<'de> for NodeVisitor {
         std::iter::from_fn(|| items.next_element().transpose()).collect::<Result<_, _>>().map(Node::List)
     }
 
-    /// A later entry replaces an earlier one, even if it comes from a merge (`<<`).
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Node, A::Error> {
-        let mut map = BTreeMap::new();
+        let mut map = Vec::new();
         while let Some(key) = entries.next_key::<String>()? {
             let merged = match (key.as_str(), entries.next_value()?) {
                 ("<<", Node::List(maps)) => maps,
                 ("<<", other) => vec![other],
                 (_, value) => {
-                    map.insert(key, value);
+                    map.push((key, value));
                     continue;
                 }
             };
