@@ -1,6 +1,6 @@
 //! The flags for the backup that members run themselves, and for a restore from it.
 
-use super::notation::{ValueError, duration};
+use super::notation::{ValueError, own_duration};
 use clap::Args;
 use std::{path::PathBuf, time::Duration};
 
@@ -12,14 +12,14 @@ pub struct BackupSettings {
     #[arg(long, value_parser = location)]
     pub backup_to: Option<String>,
     /// Time for which every revision in --backup-to can be restored. Older data is deleted
-    #[arg(long, default_value = "168h", value_parser = duration)]
+    #[arg(long, default_value = "168h", value_parser = own_duration)]
     pub backup_retention: Duration,
     /// Time between two snapshots in --backup-to. Restores from old snapshots take longer
-    #[arg(long, default_value = "24h", value_parser = duration)]
+    #[arg(long, default_value = "24h", value_parser = own_duration)]
     pub backup_base_interval: Duration,
     /// Time between two trial restores of --backup-to, which need disk space and memory like a second member;
     /// 0 disables them
-    #[arg(long, default_value = "24h", value_parser = duration)]
+    #[arg(long, default_value = "24h", value_parser = own_duration)]
     pub backup_verify_interval: Duration,
     /// File with the master keys for --backup-to and --restore-from, equal on all members (default:
     /// --encryption-key-file)

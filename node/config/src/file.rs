@@ -64,6 +64,27 @@ const RESTRICTIONS: [(&str, &str, &str); 9] = [
     (PEERS, "peer-crl-file", "peer-crl-file"),
 ];
 
+/// The durations that etcd has, too, and that Quorate serves.
+const DURATIONS_OF_ETCD: [&str; 11] = [
+    "corrupt-check-time",
+    "discovery-dial-timeout",
+    "discovery-keepalive-time",
+    "discovery-keepalive-timeout",
+    "discovery-request-timeout",
+    "grpc-keepalive-interval",
+    "grpc-keepalive-min-time",
+    "grpc-keepalive-timeout",
+    "warning-apply-duration",
+    "warning-unary-request-duration",
+    "watch-progress-notify-interval",
+];
+
+/// Go writes durations to JSON as nanoseconds, so files for etcd have such numbers. In a duration that only Quorate
+/// has, a number lacks its unit, and the parser of the flag rejects it.
+fn takes_nanoseconds(flag: &Flag<'_>) -> bool {
+    flag.kind == Kind::Duration && (flag.support != Support::Served || DURATIONS_OF_ETCD.contains(&flag.name))
+}
+
 /// The block, the setting and the flag of everything that etcd reads only from a block.
 fn in_blocks() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     let tls = TLS.into_iter().flat_map(|(name, client, peer)| [(CLIENTS, name, client), (PEERS, name, peer)]);
@@ -215,8 +236,7 @@ impl FileSettings {
         let text = match value {
             Node::Null if needs_value => String::new(),
             Node::Null => return Ok(()),
-            // Go writes durations to JSON as nanoseconds.
-            Node::Number(nanos) if flag.kind == Kind::Duration => format!("{nanos}ns"),
+            Node::Number(nanos) if takes_nanoseconds(flag) => format!("{nanos}ns"),
             Node::Number(years) if flag.name == "self-signed-cert-validity" && years == "0" => String::new(),
             Node::Boolean(false) if flag.name == "proxy" => "off".into(),
             Node::Boolean(value) if flag.kind == Kind::Boolean || flag.support != Support::Served => {
@@ -297,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_in_a_file_are_nanoseconds_or_text() {
+    fn etcds_durations_in_a_file_are_nanoseconds_or_text() {
         let hour = parse("watch-progress-notify-interval: 3600000000000\ncorrupt-check-time: 1h\n");
         assert_eq!(
             hour,

@@ -100,6 +100,12 @@ pub(super) fn duration(text: &str) -> Result<Duration, ValueError> {
     parse_duration(text).ok_or(ValueError::Syntax)
 }
 
+/// For a flag that only Quorate has, so that the error need not be that of etcd.
+pub(super) fn own_duration(text: &str) -> Result<Duration, ValueError> {
+    const EXPECTED: &str = "expected a duration with the unit h, m or s, such as 168h for 7 days";
+    parse_duration(text).ok_or_else(|| ValueError::Invalid(EXPECTED.into()))
+}
+
 /// Go's `strconv.ParseBool`.
 #[must_use]
 pub fn parse_boolean(text: &str) -> Option<bool> {

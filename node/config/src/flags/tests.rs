@@ -71,6 +71,29 @@ fn every_flag_of_etcd_is_known() {
     }
 }
 
+#[test]
+fn only_the_durations_of_etcd_are_nanoseconds_in_a_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let read = |text: String| {
+        std::fs::write(&file, text).unwrap();
+        Config::read(["--config-file".into(), file.path().into()], [])
+    };
+    for Flag { name, .. } in all().filter(|flag| flag.kind == Kind::Duration) {
+        let number = read(format!("{name}: 604800"));
+        if OF_ETCD.split_whitespace().any(|known| known == name) {
+            number.expect(name);
+        } else {
+            let error = number.expect_err(name).message;
+            assert!(error.contains(name) && error.contains("expected a duration with the unit"), "{error}");
+            read(format!("{name}: 168h")).expect(name);
+        }
+    }
+    assert_eq!(
+        read("backup-verify-interval: 0".into()).unwrap().backup.backup_verify_interval,
+        Duration::ZERO
+    );
+}
+
 /// clap checks this only with debug assertions, which are off in dependencies.
 #[test]
 fn flags_have_distinct_names_and_ids() {
