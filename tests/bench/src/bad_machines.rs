@@ -1,7 +1,11 @@
 //! Three members whose machines are all bad in the same way, and a leader that dies. The rows mostly wait, so
 //! all rows of one server run at the same time.
 
-use super::{Contestant, Limited, Options, QUOTA, Section, Session, report::Endurance};
+use crate::{
+    report::{Better, Figure, Outcome, Row, Table, View, number},
+    servers::{Contestant, Limited, QUOTA},
+    session::Session,
+};
 use futures::future::join_all;
 use harness::{
     load::{RenewedLeases, Tally, Writer, numbered_put},
@@ -9,6 +13,7 @@ use harness::{
     slow_disk::SlowDisk,
     wire::{self, Speed, Wire},
 };
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 
@@ -49,24 +54,36 @@ const MACHINES: [Machine; 6] = [
     ("bad-memory", "256 MiB of memory", Flaw::MemoryMib(256)),
 ];
 
-pub fn ids() -> impl Iterator<Item = &'static str> {
-    MACHINES.iter().map(|(id, ..)| *id)
+/// One run on bad machines.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Endurance {
+    pub writes: usize,
+    pub reads: usize,
+    pub failed_writes: usize,
+    /// By how much the term has risen.
+    pub elections: u64,
+    pub lost_leases: usize,
+    /// Without a failover, the time that the run has left for one.
+    pub failover_s: f64,
+    pub has_failed_over: bool,
 }
 
-fn selected(options: &Options) -> Vec<Machine> {
-    MACHINES.into_iter().filter(|(id, ..)| options.selects(Section::BadMachines, id)).collect()
-}
+const ENDURANCE_COUNTS: [(&str, Figure<Endurance>, Better); 5] = [
+    ("writes", |run| run.writes as f64, Better::More),
+    ("reads", |run| run.reads as f64, Better::More),
+    ("failed writes", |run| run.failed_writes as f64, Better::Less),
+    ("elections", |run| run.elections as f64, Better::Less),
+    ("lost leases", |run| run.lost_leases as f64, Better::Less),
+];
 
-/// Number of runs of each contestant.
-pub fn runs(options: &Options) -> usize {
-    selected(options).len() * options.rounds(1)
+pub fn ids() -> Vec<&'static str> {
+    MACHINES.iter().map(|(id, ..)| *id).collect()
 }
 
 pub async fn run(session: &mut Session<'_>) -> Result<()> {
-    let (options, machines) = (session.options, selected(session.options));
-    if machines.is_empty() {
-        return Ok(());
-    }
+    let options = session.options;
+    let machines: Vec<_> = MACHINES.into_iter().filter(|(id, ..)| options.selects(id)).collect();
+    session.expect(machines.len() * options.rounds(1));
     let length = options.seconds.unwrap_or(Duration::from_secs(if options.smoke { 1 } else { 80 }));
     session.report.setting.push(format!("A run on bad machines lasts {length:?}."));
     let mut rows = Vec::from_iter(machines.iter().map(|(id, name, _)| session.row(id, name, MEMBERS)));
@@ -86,8 +103,36 @@ pub async fn run(session: &mut Session<'_>) -> Result<()> {
             session.record(row, at, result);
         }
     }
-    session.report.bad_machines = rows;
-    session.save()
+    session.save(&rows)
+}
+
+pub fn view(rows: &[Row<Endurance>]) -> View {
+    let count = |value: f64| if value < 100.0 { value.to_string() } else { number(value) };
+    let failover = |outcome: &Outcome<Endurance>| {
+        let bound = if outcome.runs.iter().all(|run| run.has_failed_over) { "" } else { "over " };
+        Some(format!("{bound}{}", number(outcome.spread(|run| run.failover_s)?.median)))
+    };
+    let (mut lines, mut losses) = (Vec::new(), Vec::new());
+    for row in rows {
+        let mut line = vec![row.name.clone()];
+        for (name, figure, better) in ENDURANCE_COUNTS {
+            line.extend(row.cells(|outcome| outcome.spread(figure).map(|all| count(all.median))));
+            losses.extend(row.loss(name, figure, better));
+        }
+        lines.push([line, row.cells(failover)].concat());
+        losses.extend(row.loss("failover, s", |run| run.failover_s, Better::Less));
+    }
+    let heads = ENDURANCE_COUNTS.map(|(name, ..)| rows[0].heads(&format!(" {name}")));
+    let table = Table::new(
+        "Service on bad machines",
+        "All three members have the same flaw. 6 clients put values of 4 KiB and 3 clients read, each with a pause \
+         of 25 ms after a request. 3 leases of 5 s are renewed every second. In the middle of the run, the leader \
+         is killed, which needs one election. Elections are new terms. A write fails if it has no success within \
+         15 s, including retries. The failover lasts from the kill until a new write succeeds.",
+        [vec!["machines".into()], heads.concat(), rows[0].heads(" failover s")].concat(),
+        lines,
+    );
+    View { losses, ..View::of(table.with_failures(rows)) }
 }
 
 /// A running cluster. Its disk and its links are good until [`Self::spoil`].

@@ -3,7 +3,10 @@
 pub mod perf;
 pub mod threads;
 
-use crate::report::{Figures, Outcome, Report, Row, Table, number};
+use crate::{
+    report::{Outcome, Row, Table, number},
+    speed::table::Figures,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,9 +39,8 @@ struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    fn all(report: &'a Report) -> impl Iterator<Item = Self> {
-        let lines =
-            report.speed.iter().flat_map(|row| row.outcomes.iter().map(move |outcome| Self { row, outcome }));
+    fn all(rows: &'a [Row<Figures>]) -> impl Iterator<Item = Self> {
+        let lines = rows.iter().flat_map(|row| row.outcomes.iter().map(move |outcome| Self { row, outcome }));
         lines.filter(|line| line.median(|counts| Some(counts.context_switches)).is_some())
     }
 
@@ -69,11 +71,11 @@ impl<'a> Line<'a> {
     }
 }
 
-pub fn tables(report: &Report) -> [Table; 2] {
-    [ceilings(report), thread_times(report)]
+pub fn tables(rows: &[Row<Figures>]) -> [Table; 2] {
+    [ceilings(rows), thread_times(rows)]
 }
 
-fn ceilings(report: &Report) -> Table {
+fn ceilings(rows: &[Row<Figures>]) -> Table {
     let cells = |line: Line| {
         let count =
             |figure: fn(&Counts) -> Option<f64>| line.median(figure).map_or("not measured".into(), number);
@@ -88,37 +90,33 @@ fn ceilings(report: &Report) -> Table {
     };
     let counts = ["work", "context switches", "system calls", "instructions"];
     let busiest = ["busiest thread", "µs", "ceiling /s", "without workers", "µs", "ceiling /s"];
-    Table {
-        title: "Counts and ceilings".into(),
-        explanation: "The counts are those of all members for one operation. The ceiling is the rate at which the \
+    Table::new(
+        "Counts and ceilings",
+        "The counts are those of all members for one operation. The ceiling is the rate at which the \
             busiest thread would fill a processor: it is computed, not measured. More processors add workers and \
             their watch hubs, so the last ceiling omits these threads.",
-        head: counts.into_iter().chain(busiest).map(String::from).collect(),
-        rows: Line::all(report).map(cells).collect(),
-        is_numeric: true,
-        failures: Vec::new(),
-    }
+        counts.into_iter().chain(busiest).map(String::from).collect(),
+        Line::all(rows).map(cells).collect(),
+    )
 }
 
-fn thread_times(report: &Report) -> Table {
+fn thread_times(rows: &[Row<Figures>]) -> Table {
     let total_us = |line: &Line, name: &str| line.time_us(name, |times| times.total_us);
     let mut names = BTreeSet::new();
-    for line in Line::all(report) {
+    for line in Line::all(rows) {
         let all_us = line.median(|counts| Some(counts.threads.values().map(|times| times.total_us).sum()));
         names.extend(line.names().filter(|name| Some(total_us(&line, name) / SHARE_MIN) > all_us));
     }
     let cells = |line: Line| {
         std::iter::once(line.title()).chain(names.iter().map(|name| number(total_us(&line, name)))).collect()
     };
-    Table {
-        title: "CPU of each thread".into(),
-        explanation: "Microseconds for one operation. Threads of the same name are added, also those of different \
+    Table::new(
+        "CPU of each thread",
+        "Microseconds for one operation. Threads of the same name are added, also those of different \
             members. Threads that stay below 1 % in each row are omitted.",
-        head: std::iter::once("work").chain(names.iter().copied()).map(String::from).collect(),
-        rows: Line::all(report).map(cells).collect(),
-        is_numeric: true,
-        failures: Vec::new(),
-    }
+        std::iter::once("work").chain(names.iter().copied()).map(String::from).collect(),
+        Line::all(rows).map(cells).collect(),
+    )
 }
 
 #[cfg(test)]
@@ -130,10 +128,8 @@ mod tests {
         let threads = [("client-worker", 16.0, 8.0), ("log-half", 4.0, 2.0), ("quorate", 0.0, 0.0)]
             .map(|(name, total_us, busiest_us)| (name.into(), Times { total_us, busiest_us }));
         let counts = Counts { threads: threads.into(), system_calls: Some(3.0), ..Counts::default() };
-        let runs = vec![Figures { counts: Some(counts), ..Figures::default() }];
-        let outcomes = vec![Outcome { server: "Quorate".into(), runs, failure: None }];
-        let speed = vec![Row { id: "put".into(), name: "put".into(), members: 3, outcomes }];
-        let [ceilings, times] = tables(&Report { speed, ..Report::default() });
+        let run = Figures { counts: Some(counts), ..Figures::default() };
+        let [ceilings, times] = tables(&[Row::example("put", [Figures::default()], [run])]);
         assert_eq!(ceilings.rows[0][2..4], ["3.00", "not measured"]);
         assert_eq!(
             ceilings.rows[0][4..],

@@ -3,7 +3,7 @@
 //! The file system also counts files that are deleted but still open, which `du` misses. Both figures include
 //! other programs that use the same disk.
 
-use crate::Session;
+use crate::session::Session;
 use harness::prelude::*;
 use nix::sys::{
     stat::{major, minor},
@@ -24,16 +24,25 @@ const SECTOR_BYTES: u64 = 512;
 pub struct Disk {
     folder: File,
     free_before: u64,
+    is_smoke: bool,
 }
 
 impl Disk {
     /// Must be called before the members start.
-    pub fn open() -> Result<Self> {
-        let mut disk = Self { folder: File::open(std::env::temp_dir())?, free_before: 0 };
+    pub fn open(is_smoke: bool) -> Result<Self> {
+        let mut disk = Self { folder: File::open(std::env::temp_dir())?, free_before: 0, is_smoke };
         // Some file systems free the space of the last cluster only at a sync.
-        nix::unistd::syncfs(&disk.folder)?;
+        disk.sync()?;
         disk.free_before = disk.free_bytes()?;
         Ok(disk)
+    }
+
+    /// A smoke run needs no exact figures, and a sync would wait for the files of all other tests.
+    fn sync(&self) -> Result<()> {
+        if !self.is_smoke {
+            nix::unistd::syncfs(&self.folder)?;
+        }
+        Ok(())
     }
 
     pub fn free_bytes(&self) -> Result<u64> {
@@ -51,7 +60,7 @@ impl Disk {
     pub fn written_bytes(&self) -> Result<Option<u64>> {
         /// The position of "write sectors" in the kernel's `Documentation/block/stat.rst`.
         const FIELD: usize = 6;
-        nix::unistd::syncfs(&self.folder)?;
+        self.sync()?;
         let device = self.folder.metadata()?.dev();
         let counters = fs::read_to_string(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device)));
         let sectors = counters.ok().and_then(|text| text.split_whitespace().nth(FIELD)?.parse::<u64>().ok());

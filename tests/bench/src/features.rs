@@ -13,7 +13,12 @@ pub mod store;
 pub mod table;
 mod v2;
 
-use super::{Contestant, Options, Section, Session, report::number};
+use crate::{
+    Options,
+    report::number,
+    servers::{Contestant, Kept},
+    session::Session,
+};
 use data::Data;
 use futures::future::{LocalBoxFuture, try_join};
 use harness::prelude::*;
@@ -84,29 +89,18 @@ fn all() -> impl Iterator<Item = &'static Feature> {
     INTERFACES.into_iter().flatten()
 }
 
-pub fn ids() -> impl Iterator<Item = &'static str> {
-    all().map(|feature| feature.id)
-}
-
-fn selected(options: &Options) -> impl Iterator<Item = &'static Feature> {
-    all().filter(|feature| options.selects(Section::Features, feature.id))
+pub fn ids() -> Vec<&'static str> {
+    all().map(|feature| feature.id).collect()
 }
 
 fn usual_keys(options: &Options) -> usize {
     options.keys.map_or(if options.smoke { KEYS_SMOKE } else { KEYS }, |keys| keys as usize)
 }
 
-/// Number of runs of each contestant.
-pub fn runs(options: &Options) -> usize {
-    selected(options).count() * options.rounds(1)
-}
-
 pub async fn run(session: &mut Session<'_>) -> Result<()> {
     let options = session.options;
-    let mut features: Vec<_> = selected(options).collect();
-    if features.is_empty() {
-        return Ok(());
-    }
+    let mut features: Vec<_> = all().filter(|feature| options.selects(feature.id)).collect();
+    session.expect(features.len() * options.rounds(1));
     let [usual, tenfold] = [1, GROWTH].map(|factor| number((factor * usual_keys(options)) as f64));
     let seed = harness::seed();
     session
@@ -118,39 +112,33 @@ pub async fn run(session: &mut Session<'_>) -> Result<()> {
         let mut rows: Vec<_> =
             group.iter().map(|feature| session.row(feature.id, &feature.title(), 1)).collect();
         for _ in 0..options.rounds(1) {
-            let mut stores: Vec<_> = session.contestants.iter().map(|_| None).collect();
+            let mut stores = Kept::new();
             for (feature, row) in group.iter().zip(&mut rows) {
-                let run = async |at: usize| {
-                    Box::pin(measure(feature, &session.contestants[at], &mut stores[at], options)).await
-                };
+                let run =
+                    async |contestant: &Contestant| measure(feature, contestant, &mut stores, options).await;
                 session.alternate(row, 1, run).await;
             }
         }
-        session.report.features.extend(rows);
-        session.report.features.sort_by_key(|row| ids().position(|id| id == row.id));
-        session.save()?;
+        session.save(&rows)?;
     }
     Ok(())
 }
 
-/// `None` if the server lacks the feature. A failure may have changed the data, so it ends the `kept` stores.
+/// `None` if the server lacks the feature.
 async fn measure(
     feature: &Feature,
     contestant: &Contestant,
-    kept: &mut Option<(Store, Store)>,
+    stores: &mut Kept<(Store, Store)>,
     options: &Options,
 ) -> Result<Option<Cost>> {
     if !feature.is_in_etcd && contestant.server != Server::Quorate {
         return Ok(None);
     }
     let open = |factor| Store::open(contestant, feature.data, factor * usual_keys(options), options);
-    let (usual, tenfold) = match kept.take() {
-        Some(stores) => stores,
-        None => try_join(open(1), open(GROWTH)).await?,
+    let run = async |(usual, tenfold): &mut (Store, Store)| {
+        Ok(Some(Cost { usual: (feature.run)(usual).await?, tenfold: (feature.run)(tenfold).await? }))
     };
-    let cost = Cost { usual: (feature.run)(&usual).await?, tenfold: (feature.run)(&tenfold).await? };
-    *kept = Some((usual, tenfold));
-    Ok(Some(cost))
+    stores.run(contestant, async || try_join(open(1), open(GROWTH)).await, run).await
 }
 
 #[cfg(test)]
@@ -160,7 +148,7 @@ mod tests {
     #[test]
     fn each_feature_can_be_selected_alone() {
         for given in ids() {
-            assert_eq!(ids().filter(|id| crate::names(given, id)).collect::<Vec<_>>(), [given]);
+            assert_eq!(ids().into_iter().filter(|id| crate::names(given, id)).collect::<Vec<_>>(), [given]);
         }
     }
 }

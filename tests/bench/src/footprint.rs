@@ -1,43 +1,41 @@
 //! Memory, disk space and start time of one member with a million keys.
 
-use super::{
-    Contestant, Options, QUOTA, Section, Session, disk::Disk, report::Footprint, settle, start_after_kill,
+use crate::{
+    disk::Disk,
+    page::{Group, bars, plots},
+    report::{Label, Measure, Row, View, measure_named},
+    servers::{Contestant, QUOTA, fill, mib, settle, start_after_kill},
+    session::Session,
 };
-use harness::{
-    load::{
-        Until,
-        connection::{Connection, PUT},
-        value,
-    },
-    prelude::*,
-};
+use harness::{load::value, prelude::*};
 
-pub const ID: &str = "footprint";
 const KEY_BYTES: usize = 64;
 const VALUE_BYTES: usize = 256;
 /// Keys are written to the folders in turn, so the deleted ones lie between the others on the disk.
 const FOLDERS: usize = 100;
 const DELETED_FOLDERS: usize = 61;
 
-/// Number of runs of each contestant.
-pub fn runs(options: &Options) -> usize {
-    if options.selects(Section::Footprint, ID) { options.rounds(1) } else { 0 }
-}
-
 pub async fn run(session: &mut Session<'_>) -> Result<()> {
-    let rounds = runs(session.options);
-    if rounds == 0 {
-        return Ok(());
-    }
-    let mut row = session.row(ID, "memory, disk and start", 1);
-    session.alternate(&mut row, rounds, async |at| measure(session, &session.contestants[at]).await).await;
-    session.report.footprint.push(row);
-    session.save()
+    let is_smoke = session.options.smoke;
+    session.single_row("memory, disk and start", 1, 1, async |server| measure(server, is_smoke).await).await
 }
 
-async fn measure(session: &Session<'_>, contestant: &Contestant) -> Result<Footprint> {
+pub fn view(rows: &[Row<Vec<Measure>>]) -> View {
+    let explanation = "One member with 1,000,000 keys of 64 B and random values of 256 B. The disk includes the \
+        WAL. The deletes remove 61 % of the keys, and a compaction follows them.";
+    let mut view = View::of_measures("Memory, disk and start", explanation, rows, Label::Measure);
+    let plot = |row: &Row<Vec<Measure>>| {
+        let groups =
+            row.measures().iter().map(|Measure { name, .. }| Group::of(name, row, measure_named(name)));
+        bars("Less is better", groups.collect())
+    };
+    view.tables[0].above = plots("wide", rows.iter().map(plot));
+    view
+}
+
+async fn measure(contestant: &Contestant, is_smoke: bool) -> Result<Vec<Measure>> {
     // Allocators return memory within a short pause, and disks get a long one.
-    let (keys, short, long) = match session.options.smoke {
+    let (keys, short, long) = match is_smoke {
         true => (1_000, Duration::ZERO, Duration::ZERO),
         false => (1_000_000, Duration::from_secs(2), Duration::from_secs(60)),
     };
@@ -46,7 +44,7 @@ async fn measure(session: &Session<'_>, contestant: &Contestant) -> Result<Footp
         tokio::time::sleep(short).await;
         cluster.members[0].resident_bytes().map(mib)
     };
-    let disk = Disk::open()?;
+    let disk = Disk::open(is_smoke)?;
     let mut cluster = contestant.start(1, &QUOTA).await?;
     let idle_mib = resident_mib(&cluster).await?;
     fill(&cluster, keys, 500, |number| {
@@ -71,31 +69,16 @@ async fn measure(session: &Session<'_>, contestant: &Contestant) -> Result<Footp
         bail!("{deleted} of {keys} keys were deleted, not {DELETED_FOLDERS} %");
     }
     tokio::time::sleep(long).await;
-    let disk_compacted_mib = mib(disk.used_bytes()?);
-    Ok(Footprint { idle_mib, loaded_mib, restarted_mib, disk_loaded_mib, disk_compacted_mib, start_s })
+    Ok(vec![
+        Measure::new("resident memory without keys, MiB", idle_mib),
+        Measure::new("resident memory with the keys, MiB", loaded_mib),
+        Measure::new("resident memory after a restart, MiB", restarted_mib),
+        Measure::new("disk with the keys, MiB", disk_loaded_mib),
+        Measure::new("disk 60 s after the deletes, MiB", mib(disk.used_bytes()?)),
+        Measure::new("start after kill -9, s", start_s),
+    ])
 }
 
 fn folder(number: usize) -> String {
     format!("/registry/pods/namespace-{number:02}")
-}
-
-/// Sends `count` puts, each as a revision of its own.
-pub async fn fill(
-    cluster: &Cluster,
-    count: usize,
-    clients: usize,
-    put: impl Fn(usize) -> PutRequest,
-) -> Result<()> {
-    let leader = &cluster.members[cluster.leader().await?];
-    let connections = Connection::open_many(std::slice::from_ref(&leader.client.address), 4).await?;
-    let write = async |client: usize, number| {
-        connections[client % connections.len()].discard(PUT, &put(number)).await?;
-        Ok(())
-    };
-    load::run(clients, Until::Operations(count), write).await?;
-    Ok(())
-}
-
-pub fn mib(bytes: u64) -> f64 {
-    bytes as f64 / f64::from(1 << 20)
 }

@@ -9,9 +9,12 @@ mod pages;
 mod run;
 mod watchers;
 
-use super::{
-    Options, Section, Session,
-    report::{Measure, Row, number},
+use crate::{
+    Options,
+    page::{Chart, Group},
+    report::{Label, Measure, Row, View, measure_named, number},
+    servers::Contestant,
+    session::Session,
 };
 use bytes::Bytes;
 use futures::future::join_all;
@@ -27,6 +30,15 @@ const DURATION: Duration = Duration::from_secs(660);
 const TABLE_RATE: u32 = 2_000;
 /// Maximum number of pending writes at a fixed rate. An API server has such a limit, too.
 const PENDING_MAX: usize = 1_000;
+
+// The names of the measures that charts show.
+const WRITE_RATE: &str = "writes per second";
+const WRITE_CPU: &str = "server CPU for a write, µs";
+const LONGEST_REQUEST: &str = "longest request, ms";
+const END_MEMORY: &str = "anonymous memory at the end, MiB";
+const END_DISK: &str = "disk at the end, MiB";
+const START: &str = "start after kill -9, s";
+const CHARTED: [&str; 6] = [WRITE_RATE, WRITE_CPU, LONGEST_REQUEST, END_MEMORY, END_DISK, START];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Values {
@@ -86,14 +98,14 @@ const QUICK_CASES: usize = 3;
 /// A smoke run mostly waits for members to start, so its cases overlap.
 const SMOKE_CASES_AT_ONCE: usize = 6;
 
-pub fn ids() -> impl Iterator<Item = &'static str> {
-    CASES.iter().map(|(id, ..)| *id)
+pub fn ids() -> Vec<&'static str> {
+    CASES.iter().map(|(id, ..)| *id).collect()
 }
 
 /// Each selected case with each number of members.
 fn selected(options: &Options) -> impl Iterator<Item = (&'static Case, usize)> {
     let cases = if options.only.is_empty() && !options.smoke { &CASES[..QUICK_CASES] } else { &CASES };
-    let cases = cases.iter().filter(|(id, ..)| options.selects(Section::Kubernetes, id));
+    let cases = cases.iter().filter(|(id, ..)| options.selects(id));
     cases.flat_map(|case| {
         // etcd needs several minutes for a case on three members.
         let usual: &[usize] = if case.0 == CASES[0].0 && !options.smoke { &[1, 3] } else { &[1] };
@@ -101,19 +113,30 @@ fn selected(options: &Options) -> impl Iterator<Item = (&'static Case, usize)> {
     })
 }
 
-/// Number of runs of each contestant.
-pub fn runs(options: &Options) -> usize {
-    selected(options).count() * options.rounds(1)
-}
-
 pub async fn run(session: &mut Session<'_>) -> Result<()> {
     let cases: Vec<_> = selected(session.options).collect();
+    session.expect(cases.len() * session.options.rounds(1));
     for together in cases.chunks(if session.options.smoke { SMOKE_CASES_AT_ONCE } else { 1 }) {
         let rows = join_all(together.iter().map(|(case, size)| measure(session, case, *size))).await;
-        session.report.kubernetes.extend(rows);
-        session.save()?;
+        session.save(&rows)?;
     }
     Ok(())
+}
+
+/// Each case has its own table and chart.
+pub fn view(rows: &[Row<Vec<Measure>>]) -> View {
+    let mut view = View::default();
+    for row in rows {
+        let title = format!("Kubernetes: {}", row.title());
+        let explanation = "Clients and members use TLS with certificates on both sides.";
+        let case = View::of_measures(&title, explanation, std::slice::from_ref(row), Label::Measure);
+        view.tables.extend(case.tables);
+        view.losses.extend(case.losses);
+        let names = CHARTED.iter().filter(|name| row.measures().iter().any(|it| it.name == **name));
+        let groups: Vec<_> = names.map(|name| Group::of(name, row, measure_named(name))).collect();
+        view.charts.extend(Chart::of(&format!("{}-{}", row.id, row.members), title, &groups));
+    }
+    view
 }
 
 async fn measure(session: &Session<'_>, &(id, work, values): &Case, size: usize) -> Row<Vec<Measure>> {
@@ -132,9 +155,9 @@ async fn measure(session: &Session<'_>, &(id, work, values): &Case, size: usize)
     let limit = options.memory_mib.map(|mib| format!(" in {mib} MiB")).unwrap_or_default();
     let name = format!("{load}, values {text}{limit}");
     let mut row = session.row(id, &name, size);
-    let once = async |at: usize| match &plan {
-        Some(plan) => Box::pin(run::measure(session, &session.contestants[at], size, plan)).await,
-        None => Box::pin(pages::measure(session, &session.contestants[at], size, values)).await,
+    let once = async |contestant: &Contestant| match &plan {
+        Some(plan) => Box::pin(run::measure(session, contestant, size, plan)).await,
+        None => Box::pin(pages::measure(session, contestant, size, values)).await,
     };
     session.alternate(&mut row, options.rounds(1), once).await;
     row

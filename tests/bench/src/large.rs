@@ -1,8 +1,9 @@
 //! One member with five times as much data as it has memory, beside one with few keys.
 
-use super::{
-    Contestant, Limited, Options, Section, Session, cpu, footprint::mib, report::Large, settle,
-    start_after_kill,
+use crate::{
+    report::{Label, Measure, Row, View},
+    servers::{Contestant, Kept, Limited, cpu, mib, settle, start_after_kill},
+    session::Session,
 };
 use harness::{
     load::{
@@ -13,7 +14,6 @@ use harness::{
     prelude::*,
 };
 
-pub const ID: &str = "large";
 const QUOTA: [&str; 2] = ["--quota-backend-bytes", "17179869184"];
 const MEMORY_BYTES: u64 = 2_000_000_000;
 const VALUE_BYTES: usize = 1_000;
@@ -24,46 +24,42 @@ const ROUNDS: usize = 100;
 const RUN_TIME: Duration = Duration::from_millis(300);
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Number of runs of each contestant.
-pub fn runs(options: &Options) -> usize {
-    if options.selects(Section::Large, ID) { options.rounds(ROUNDS) } else { 0 }
-}
-
 /// The contestants keep their members and take short turns, because the speed of a machine changes during a fill.
 pub async fn run(session: &mut Session<'_>) -> Result<()> {
-    let (options, rounds) = (session.options, runs(session.options));
-    if rounds == 0 {
-        return Ok(());
-    }
+    let (options, rounds) = (session.options, session.options.rounds(ROUNDS));
     let (few, many, memory, time) = match options.smoke {
         true => (100, 1_000, None, Duration::from_millis(20)),
         false => (10_000, 10_000_000, Some(MEMORY_BYTES), options.seconds.unwrap_or(RUN_TIME)),
     };
-    let mut stores: Vec<_> = session.contestants.iter().map(|_| None).collect();
-    let measure = async |at: usize| {
-        let fill = async |keys| Store::fill(&session.contestants[at], keys, memory).await;
-        let (round, small, mut large) = match stores[at].take() {
-            Some(kept) => kept,
-            None => (1, fill(few).await?, fill(many).await?),
-        };
-        let first = |store: &Store| (round - 1) * (store.keys / rounds);
-        let mut run = Large {
-            small_put_us: small.put_us(first(&small), time).await?,
-            put_us: large.put_us(first(&large), time).await?,
-            get_us: large.get_us(first(&large), time).await?,
-            resident_mib: mib(large.member.cluster.members[0].resident_bytes()?),
-            start_s: None,
-        };
-        if round == rounds {
-            run.start_s = Some(large.restart().await?.as_secs_f64());
+    let mut stores = Kept::new();
+    let run = async |(done, small, large): &mut (usize, Store, Store)| {
+        let first = |store: &Store| *done * (store.keys / rounds);
+        let small_us = small.put_us(first(small), time).await?;
+        let large_us = large.put_us(first(large), time).await?;
+        let mut measures = vec![
+            Measure::new("CPU of a put with 10,000 keys, µs", small_us),
+            Measure::new("CPU of a put with 10,000,000 keys, µs", large_us),
+            Measure::new("ratio of these two", large_us / small_us),
+            Measure::new("CPU of a get from the disk, µs", large.get_us(first(large), time).await?),
+            Measure::new("resident memory, MiB", mib(large.member.cluster.members[0].resident_bytes()?)),
+        ];
+        *done += 1;
+        if *done == rounds {
+            measures.push(Measure::new("start after kill -9, s", large.restart().await?.as_secs_f64()));
         }
-        stores[at] = Some((round + 1, small, large));
-        Ok(run)
+        Ok(measures)
     };
-    let mut row = session.row(ID, "more data than memory", 1);
-    session.alternate(&mut row, rounds, measure).await;
-    session.report.large.push(row);
-    session.save()
+    let turn = async |contestant: &Contestant| {
+        let fill = async |keys| Store::fill(contestant, keys, memory).await;
+        stores.run(contestant, async || Ok((0, fill(few).await?, fill(many).await?)), &run).await
+    };
+    session.single_row("more data than memory", 1, ROUNDS, turn).await
+}
+
+pub fn view(rows: &[Row<Vec<Measure>>]) -> View {
+    let explanation = "One member with 2 GB of memory, and 10,000,000 keys of 32 B with values of 1 KB. The puts of \
+        100 clients replace keys all over the store.";
+    View::of_measures("More data than memory", explanation, rows, Label::Measure)
 }
 
 /// One member with this number of keys.

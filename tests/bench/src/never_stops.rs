@@ -2,12 +2,13 @@
 //! writes at a constant rate.
 
 mod events;
+pub mod table;
 
-use super::{
-    Contestant, Limited, Options, QUOTA, Section, Session,
-    footprint::fill,
-    report::{Pause, percentiles_ms},
-    settle,
+use crate::{
+    Options,
+    report::percentiles_ms,
+    servers::{Contestant, Kept, QUOTA, fill, settle},
+    session::Session,
 };
 use events::{EVENTS, Event, Store, grant_leases};
 use harness::{
@@ -15,15 +16,14 @@ use harness::{
     prelude::*,
     statistics::Latencies,
 };
+use table::Pause;
 
 const MEMBERS: usize = 3;
 /// Number of writes per second.
-pub const RATE: u32 = 2_000;
+const RATE: u32 = 2_000;
 const WRITTEN_KEYS: usize = 10_000;
 const VALUE_BYTES: usize = 256;
 const LARGE_VALUE_BYTES: usize = 64 << 10;
-/// Memory of each member in the section `little-memory`.
-const LITTLE_MEMORY_BYTES: u64 = 512_000_000;
 /// Number of points in the plot of an event.
 const TIMELINE_POINTS: u32 = 200;
 
@@ -35,8 +35,6 @@ struct Sizes {
     large_values: usize,
     readers: usize,
     leases: usize,
-    /// `None` in a smoke run, which must not need root.
-    little_memory_bytes: Option<u64>,
     /// Duration of an event that has no end of its own.
     hold: Duration,
     /// Duration of the writes before and after an event.
@@ -56,7 +54,6 @@ impl Sizes {
                 large_values: 16,
                 readers: 2,
                 leases: 100,
-                little_memory_bytes: None,
                 hold: Duration::from_millis(50),
                 margin: Duration::from_millis(20),
                 write_limit: Duration::from_millis(500),
@@ -70,7 +67,6 @@ impl Sizes {
             large_values: (1 << 30) / LARGE_VALUE_BYTES,
             readers: 50,
             leases: 100_000,
-            little_memory_bytes: Some(LITTLE_MEMORY_BYTES),
             hold: options.event_seconds,
             margin: Duration::from_millis(500),
             write_limit: Duration::from_secs(5),
@@ -79,53 +75,37 @@ impl Sizes {
     }
 }
 
-pub fn ids() -> impl Iterator<Item = &'static str> {
-    EVENTS.iter().map(|event| event.id)
-}
-
-/// The selected events, each with its number of runs in a round.
-fn selected(options: &Options) -> impl Iterator<Item = (&'static Event, usize)> {
-    let section = |event: &Event| {
-        if event.store == Store::LittleMemory { Section::LittleMemory } else { Section::NeverStops }
-    };
-    let events = EVENTS.iter().filter(move |event| options.selects(section(event), event.id));
-    events.map(|event| (event, if options.smoke { 1 } else { event.repeats }))
-}
-
-/// Number of runs of each contestant.
-pub fn runs(options: &Options) -> usize {
-    selected(options).map(|(_, repeats)| repeats).sum::<usize>() * options.rounds(1)
+pub fn ids() -> Vec<&'static str> {
+    EVENTS.iter().map(|event| event.id).collect()
 }
 
 pub async fn run(session: &mut Session<'_>) -> Result<()> {
     let (options, sizes) = (session.options, Sizes::of(session.options));
-    session.report.never_stops =
-        selected(options).map(|(event, _)| session.row(event.id, event.name, MEMBERS)).collect();
+    let events: Vec<_> = EVENTS.iter().filter(|event| options.selects(event.id)).collect();
+    let repeats = |event: &Event| if options.smoke { 1 } else { event.repeats };
+    session.expect(events.iter().map(|event| repeats(event)).sum::<usize>() * options.rounds(1));
+    let mut rows: Vec<_> = events.iter().map(|event| session.row(event.id, event.name, MEMBERS)).collect();
     for _ in 0..options.rounds(1) {
-        let mut clusters: Vec<Option<Limited>> = session.contestants.iter().map(|_| None).collect();
-        let mut store = None;
-        for (number, (event, repeats)) in selected(options).enumerate() {
+        let (mut clusters, mut store) = (Kept::new(), None);
+        for (event, row) in events.iter().zip(&mut rows) {
             // Filling takes a minute, so consecutive events on the same store share their clusters.
             if store.replace(event.store) != Some(event.store) {
-                clusters.fill_with(|| None);
+                clusters = Kept::new();
             }
-            let mut row = session.report.never_stops.remove(number);
-            let run = async |at: usize| {
-                let mut limited = match clusters[at].take() {
-                    Some(limited) => limited,
-                    None => prepare(session, &session.contestants[at], event.store, sizes).await?,
-                };
+            let run = async |cluster: &mut Cluster| {
                 crate::disk::wait_until_quiet(session).await?;
-                let pause = measure(&mut limited.cluster, event, sizes).await?;
+                let pause = measure(cluster, event, sizes).await?;
                 // Otherwise the background work of one server could disturb the next.
-                limited.cluster.start_all().await?;
-                settle(&limited.cluster, sizes.settle_limit).await;
-                clusters[at] = Some(limited);
+                cluster.start_all().await?;
+                settle(cluster, sizes.settle_limit).await;
                 Ok(pause)
             };
-            session.alternate(&mut row, repeats, run).await;
-            session.report.never_stops.insert(number, row);
-            session.save()?;
+            let turn = async |contestant: &Contestant| {
+                let prepare = async || prepare(session, contestant, event.store, sizes).await;
+                clusters.run(contestant, prepare, &run).await
+            };
+            session.alternate(row, repeats(event), turn).await;
+            session.save(std::slice::from_ref(row))?;
         }
     }
     Ok(())
@@ -136,25 +116,22 @@ async fn prepare(
     contestant: &Contestant,
     store: Store,
     sizes: Sizes,
-) -> Result<Limited> {
-    let memory_bytes = sizes.little_memory_bytes.filter(|_| store == Store::LittleMemory);
-    let limited = Limited::start(contestant.prepare(MEMBERS, &QUOTA)?, memory_bytes).await?;
+) -> Result<Cluster> {
+    let cluster = contestant.start(MEMBERS, &QUOTA).await?;
     let (puts, keys, value_bytes, clients) = match store {
         Store::ManyKeys => (sizes.revisions, sizes.keys, VALUE_BYTES, 1_000),
-        Store::LargeValues | Store::LittleMemory => {
-            (sizes.large_values, sizes.large_values, LARGE_VALUE_BYTES, 32)
-        }
-        Store::Leases => return Ok(limited),
+        Store::LargeValues => (sizes.large_values, sizes.large_values, LARGE_VALUE_BYTES, 32),
+        Store::Leases => return Ok(cluster),
     };
     session.show(&format!("{MEMBERS} x {}: writing {keys} keys of {value_bytes} B", contestant.name));
-    fill(&limited.cluster, puts, clients, |number| PutRequest {
+    fill(&cluster, puts, clients, |number| PutRequest {
         key: format!("k/{:08}", number % keys).into(),
         value: value(number, value_bytes),
         ..PutRequest::default()
     })
     .await?;
-    settle(&limited.cluster, sizes.settle_limit).await;
-    Ok(limited)
+    settle(&cluster, sizes.settle_limit).await;
+    Ok(cluster)
 }
 
 async fn measure(cluster: &mut Cluster, event: &Event, sizes: Sizes) -> Result<Pause> {

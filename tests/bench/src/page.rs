@@ -1,7 +1,8 @@
 //! The report as one HTML page with SVG plots. It needs no script and no other file.
 
-use super::report::{
-    FOOTPRINTS, Figure, Outcome, PERCENTILES, Pause, Report, Row, Spread, Table, members, number,
+use crate::{
+    never_stops::table::Pause,
+    report::{Outcome, PERCENTILES, Report, Row, Spread, Table, number},
 };
 
 /// Size of a plot with lines, and the margins of its axes, in SVG units.
@@ -16,74 +17,22 @@ const WIDE: f64 = 586.0;
 const NAMES: f64 = 260.0;
 const BAR: f64 = 12.0;
 
-pub fn render(report: &Report) -> String {
+pub fn render(report: &Report, tables: &[Table]) -> String {
     let legend: String =
         report.servers.iter().map(|name| format!("<span class='{0}'>● {0}</span>", escape(name))).collect();
     format!(
         "<!doctype html>\n<html lang='en'><meta charset='utf-8'>\
          <meta name='viewport' content='width=device-width'><title>Quorate benchmark</title>\n\
-         <style>{}</style>\n<h1>Quorate benchmark</h1><p>{}</p><nav>{legend}</nav>\n{}{}{}{}{}{}{}</html>\n",
+         <style>{}</style>\n<h1>Quorate benchmark</h1><p>{}</p><nav>{legend}</nav>\n{}</html>\n",
         include_str!("page.css"),
         escape(&report.setting.join(" ")),
-        report.kubernetes_cases().map(|table| section(&table, "", "")).collect::<String>(),
-        speed(report),
-        section(&crate::features::table::table(report), "", ""),
-        footprint(report),
-        never_stops(report),
-        section(&report.endurance(), "", ""),
-        section(&crate::recipes::table(report), "", ""),
+        tables.iter().map(section).collect::<String>(),
     )
 }
 
-fn speed(report: &Report) -> String {
-    let compared = report.speed_sizes().into_iter().map(|size| {
-        let rows = || report.speed.iter().filter(|row| row.members == size);
-        let members = members(size);
-        let rates = rows().map(|row| Group::of(&row.name, row, |run| run.operations_per_second)).collect();
-        let times = rows().map(|row| Group::of(&row.name, row, |run| run.server_cpu_us)).collect();
-        bars(&format!("{members}: operations per second, more is better"), rates)
-            + &bars(&format!("{members}: µs of server CPU per operation, less is better"), times)
-    });
-    let curves = report.speed.iter().map(|row| percentiles(&row.title(), row, |run| &run.percentiles_ms));
-    section(&report.rates(), &plots("wide", compared), "")
-        + &section(&report.latencies(), "", &plots("", curves))
-        + &crate::counts::tables(report).map(|table| section(&table, "", "")).concat()
-}
-
-fn footprint(report: &Report) -> String {
-    let plot =
-        |row| bars("Less is better", FOOTPRINTS.map(|(name, figure)| Group::of(name, row, figure)).into());
-    section(&report.footprints(), &plots("wide", report.footprint.iter().map(plot)), "")
-        + &section(&report.large_stores(), "", "")
-}
-
-fn never_stops(report: &Report) -> String {
-    let rows = &report.never_stops;
-    let groups = |figure: Figure<Pause>| rows.iter().map(|row| Group::of(&row.name, row, figure)).collect();
-    let overview = [
-        dots("Longest gap between acknowledgements, ms: median and extremes", groups(|run| run.gap_ms)),
-        dots("Slowest write, ms: median and extremes", groups(|run| run.longest_ms)),
-    ];
-    let details = format!(
-        "<h2>Latency over time</h2><p>The longest wait of the writes that were due at each moment, in the \
-         run with the longest gap. The event begins at 0 s and lasts as long as the bar below the plot.\
-         </p>{}\
-         <h2>Percentiles during the events</h2><p>Medians of the runs.</p>{}",
-        plots("", rows.iter().map(timeline)),
-        plots("", rows.iter().map(|row| percentiles(&row.name, row, |run| &run.percentiles_ms))),
-    );
-    section(
-        &report.pauses(),
-        &plots("wide", overview.into_iter()),
-        &(section(&report.events(), "", "") + &details),
-    )
-}
-
-/// A table between its plots; nothing if the table is empty.
-fn section(table: &Table, above: &str, below: &str) -> String {
-    if table.rows.is_empty() {
-        return String::new();
-    }
+/// A table between its plots.
+fn section(table: &Table) -> String {
+    let Table { above, below, .. } = table;
     let cell = |text: &String| match text.find(" ±").or(text.find(" (")).filter(|_| table.is_numeric) {
         Some(at) => format!("<td>{}<small>{}</small>", escape(&text[..at]), escape(&text[at..])),
         None => format!("<td>{}", escape(text)),
@@ -106,7 +55,7 @@ fn section(table: &Table, above: &str, below: &str) -> String {
     )
 }
 
-fn plots(class: &str, figures: impl Iterator<Item = String>) -> String {
+pub fn plots(class: &str, figures: impl Iterator<Item = String>) -> String {
     format!("<div class='plots {class}'>{}</div>\n", figures.collect::<String>())
 }
 
@@ -156,17 +105,33 @@ fn stack(groups: &[Group], mark: impl Fn(&Group, Spread, f64) -> (String, f64)) 
     (shapes, top)
 }
 
-fn bars(title: &str, groups: Vec<Group>) -> String {
+pub fn bars(title: &str, groups: Vec<Group>) -> String {
     let (shapes, height) = bar_shapes(&groups);
     figure(title, WIDE, height, &shapes)
 }
 
-/// Bars as an SVG file, with a title and a legend. It has its own background, because its colours follow the
-/// reader's system, and the page around it may not.
-pub fn image(title: &str, servers: &[String], groups: &[Group]) -> String {
+/// An SVG file for the published page.
+#[derive(Debug)]
+pub struct Chart {
+    pub file: String,
+    pub title: String,
+    pub svg: String,
+}
+
+impl Chart {
+    /// `None` without a group.
+    pub fn of(name: &str, title: String, groups: &[Group]) -> Option<Self> {
+        let servers: Vec<_> = groups.first()?.values.iter().map(|(server, _)| *server).collect();
+        Some(Self { file: format!("{name}.svg"), svg: image(&title, &servers, groups), title })
+    }
+}
+
+/// Bars with a title and a legend. The image has its own background, because its colours follow the reader's
+/// system, and the page around it may not.
+fn image(title: &str, servers: &[&str], groups: &[Group]) -> String {
     const HEAD: f64 = 56.0;
     let (shapes, height) = bar_shapes(groups);
-    let entry = |(server, at): (&String, u32)| {
+    let entry = |(server, at): (&&str, u32)| {
         series(server, &text((NAMES + f64::from(at) * 70.0, 40.0), "start", &format!("● {server}")))
     };
     format!(
@@ -195,7 +160,7 @@ fn bar_shapes(groups: &[Group]) -> (String, f64) {
 }
 
 /// Milliseconds on one logarithmic scale.
-fn dots(title: &str, groups: Vec<Group>) -> String {
+pub fn dots(title: &str, groups: Vec<Group>) -> String {
     let values = groups.iter().flat_map(Group::spreads).flat_map(|spread| [spread.least, spread.most]);
     let scale = Decades::around(values, NAMES, WIDE - 30.0);
     let (shapes, height) = stack(&groups, |_, spread, y| {
@@ -209,7 +174,7 @@ fn dots(title: &str, groups: Vec<Group>) -> String {
 }
 
 /// Each further nine of a percentile takes the same width.
-fn percentiles<T>(title: &str, row: &Row<T>, of: fn(&T) -> &Vec<f64>) -> String {
+pub fn percentiles<T>(title: &str, row: &Row<T>, of: fn(&T) -> &Vec<f64>) -> String {
     let nines = |percentile: f64| -(1.0 - percentile / 100.0).log10();
     let x =
         |percentile| LEFT + nines(percentile) / nines(PERCENTILES[PERCENTILES.len() - 1]) * (RIGHT - LEFT);
@@ -224,7 +189,7 @@ fn percentiles<T>(title: &str, row: &Row<T>, of: fn(&T) -> &Vec<f64>) -> String 
     lines(title, row, curve, ticks.into(), "")
 }
 
-fn timeline(row: &Row<Pause>) -> String {
+pub fn timeline(row: &Row<Pause>) -> String {
     fn worst(outcome: &Outcome<Pause>) -> Option<&Pause> {
         outcome.runs.iter().max_by(|a, b| a.gap_ms.total_cmp(&b.gap_ms)).filter(|_| outcome.failure.is_none())
     }

@@ -1,20 +1,22 @@
 //! Locks and queues as applications use them: Quorate with `quorate-client`, and etcd with its Go recipes in
 //! tests/peers/recipes.
 
-use super::{
-    Options, QUOTA, Section, Session, cpu, manual,
-    report::{Better, Measure, Report, Row, Table, measure_named},
-    settle,
+use crate::{
+    SPEED_ROUNDS,
+    report::{Better, Label, Measure, Row, View},
+    servers::{Contestant, QUOTA, cpu, settle},
+    session::Session,
 };
 use futures::future::try_join_all;
 use harness::prelude::*;
 use quorate_client::{Keys, Op, Txn};
 use std::{
+    collections::BTreeMap,
     convert::Infallible,
-    path::Path,
+    path::PathBuf,
     process::Stdio,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
@@ -69,76 +71,47 @@ impl Work {
     }
 }
 
-pub fn ids() -> impl Iterator<Item = &'static str> {
-    ROWS.iter().map(|(id, ..)| *id)
-}
-
-fn selected(options: &Options) -> impl Iterator<Item = (usize, (&'static str, &'static str, Work))> {
-    let rows = || ROWS.into_iter().filter(|(id, ..)| options.selects(Section::Recipes, id));
-    let sizes = options.sizes().iter().take(if options.smoke { 1 } else { usize::MAX });
-    sizes.flat_map(move |size| rows().map(|row| (*size, row)))
-}
-
-/// Number of runs of each contestant.
-pub fn runs(options: &Options) -> usize {
-    selected(options).count() * options.rounds(super::SPEED_ROUNDS)
+pub fn ids() -> Vec<&'static str> {
+    ROWS.iter().map(|(id, ..)| *id).collect()
 }
 
 pub async fn run(session: &mut Session<'_>) -> Result<()> {
-    let options = session.options;
-    let length = if options.smoke { Duration::from_millis(200) } else { options.run_time() };
-    for (size, (id, name, work)) in selected(options) {
-        let (work, mut clusters) = (if options.smoke { work.tiny() } else { work }, Vec::new());
-        for contestant in &session.contestants {
-            let cluster = contestant.start(size, &QUOTA).await?;
-            fill(&cluster, work.backlog).await?;
-            clusters.push(cluster);
+    let (options, rounds) = (session.options, session.options.rounds(SPEED_ROUNDS));
+    let length = if options.smoke { Duration::from_millis(50) } else { options.run_time() };
+    let rows: Vec<_> = ROWS.into_iter().filter(|(id, ..)| options.selects(id)).collect();
+    session.expect(options.few_sizes().len() * rows.len() * rounds);
+    for &size in options.few_sizes() {
+        for &(id, name, work) in &rows {
+            let (work, mut clusters) = (if options.smoke { work.tiny() } else { work }, BTreeMap::new());
+            for contestant in session.contestants {
+                let cluster = contestant.start(size, &QUOTA).await?;
+                fill(&cluster, work.backlog).await?;
+                clusters.insert(contestant.name, cluster);
+            }
+            let mut row = session.row(id, name, size);
+            let run = async |contestant: &Contestant| measure(&clusters[contestant.name], work, length).await;
+            session.alternate(&mut row, rounds, run).await;
+            session.save(&[row])?;
         }
-        let mut row = session.row(id, name, size);
-        let run = async |at: usize| Box::pin(measure(&clusters[at], work, length)).await;
-        session.alternate(&mut row, options.rounds(super::SPEED_ROUNDS), run).await;
-        session.report.recipes.push(row);
-        session.save()?;
     }
     Ok(())
 }
 
-/// Each measure of each row.
-fn figures(report: &Report) -> impl Iterator<Item = (&Row<Vec<Measure>>, &Measure)> {
-    report.recipes.iter().flat_map(|row| row.measures().iter().map(move |measure| (row, measure)))
+pub fn view(rows: &[Row<Vec<Measure>>]) -> View {
+    let explanation = "Quorate has the crate `quorate-client`, and etcd has its Go recipes. A job counts from its push \
+        to its end. etcd's queue deletes a job when a consumer takes it, and so loses the jobs of a consumer that \
+        dies. Quorate's needs a third write to keep them. Requests are RPCs. Messages also count those on open streams.";
+    View::of_measures("Locks and queues", explanation, rows, Label::RowAndMeasure)
 }
 
-pub fn table(report: &Report) -> Table {
-    let line = |(row, Measure { name, .. }): (&Row<Vec<Measure>>, &Measure)| {
-        [vec![format!("{}: {name}", row.title())], row.compare(measure_named(name))].concat()
-    };
-    Table {
-        title: "Locks and queues".into(),
-        explanation: "Quorate has the crate `quorate-client`, and etcd has its Go recipes. A job counts from its push to \
-            its end. etcd's queue deletes a job when a consumer takes it, and so loses the jobs of a consumer that dies. \
-            Quorate's needs a third write to keep them. Requests are RPCs. Messages also count those on open streams.",
-        head: [vec!["figure".into()], report.compared_heads("", "ratio")].concat(),
-        rows: figures(report).map(line).collect(),
-        is_numeric: true,
-        failures: report.recipes.iter().flat_map(Row::failures).collect(),
+/// Builds the Go clients only once, because even a build without a change takes Go a while.
+fn go_program() -> Result<&'static PathBuf> {
+    static BUILT: OnceLock<PathBuf> = OnceLock::new();
+    if let Some(program) = BUILT.get() {
+        return Ok(program);
     }
-}
-
-/// Replaces the part of the benchmark page, if the report has rows for it.
-pub fn publish(report: &Report, docs: &Path) -> Result<()> {
-    if report.recipes.is_empty() {
-        return Ok(());
-    }
-    let losses = figures(report).filter_map(|(row, Measure { name, better, .. })| {
-        manual::loss(row, name, measure_named(name), *better)
-    });
-    let text = format!(
-        "{}\n\n[The method](benchmark-method.md#recipes) describes the loads, and how to repeat the run.\n{}{}",
-        report.setting.join("\n"),
-        table(report).markdown(),
-        manual::table_of_losses("Where etcd's recipes were better", losses.collect()).markdown(),
-    );
-    manual::publish_part(docs, "Recipes", &text)
+    let program = programs::go_build(".", "./recipes", "recipes")?;
+    Ok(BUILT.get_or_init(|| program))
 }
 
 /// Writes jobs as docs/reference/recipe-keys.md describes them, or as the Go recipe does.
@@ -176,7 +149,7 @@ async fn measure(cluster: &Cluster, work: Work, length: Duration) -> Result<Vec<
     let (many, one) = if work.holders > 0 { ("hand-overs", "a hand-over") } else { ("jobs", "a job") };
     let rate = Measure::new(&format!("{many} per second"), finished / (after.at - before.at).as_secs_f64());
     Ok(vec![
-        Measure { better: Better::More, ..rate },
+        rate.with(Better::More),
         Measure::new(&format!("requests for {one}"), each(after.requests - before.requests)),
         Measure::new(&format!("messages for {one}"), each(after.messages - before.messages)),
         Measure::new(
@@ -242,7 +215,7 @@ impl Clients {
     }
 
     fn go(cluster: &Cluster, work: Work) -> Result<Self> {
-        let mut go = Command::new(programs::go_build(".", "./recipes", "recipes")?);
+        let mut go = Command::new(go_program()?);
         go.args(["-endpoints", &cluster.endpoints(), "-name", NAME, "-job", &"j".repeat(JOB_BYTES)]);
         let counts = [work.holders, work.producers(), work.consumers, WINDOW];
         for (flag, count) in ["-holders", "-producers", "-consumers", "-window"].into_iter().zip(counts) {

@@ -1,52 +1,45 @@
-//! The results of a benchmark, and their tables.
+//! The results of a benchmark, and the parts from which the sections make their tables.
 
-use super::{
-    Contestant,
-    counts::{self, Counts},
-    features, page, recipes,
+use crate::{
+    page::{self, Chart},
+    sections::{SECTIONS, Section},
+    servers::Contestant,
 };
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use harness::{
     programs,
     statistics::{Latencies, median},
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
+use serde_json::Value;
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     process::Command,
-    time::Duration,
 };
 
 /// The name of the contestant under test. Ratios compare it with each of the others.
 pub const QUORATE: &str = "Quorate";
 pub const PERCENTILES: [f64; 9] = [0.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.5, 99.9, 99.99];
 
-// The names of the measures that charts show.
-pub const WRITE_RATE: &str = "writes per second";
-pub const WRITE_CPU: &str = "server CPU for a write, µs";
-pub const LONGEST_REQUEST: &str = "longest request, ms";
-pub const END_MEMORY: &str = "anonymous memory at the end, MiB";
-pub const END_DISK: &str = "disk at the end, MiB";
-pub const START: &str = "start after kill -9, s";
-
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Report {
     /// The machine and the programs, as sentences.
     pub setting: Vec<String>,
     pub servers: Vec<String>,
-    pub kubernetes: Vec<Row<Vec<Measure>>>,
-    pub speed: Vec<Row<Figures>>,
-    #[serde(default)]
-    pub features: Vec<features::table::Feature>,
-    pub footprint: Vec<Row<Footprint>>,
-    pub large: Vec<Row<Large>>,
-    pub never_stops: Vec<Row<Pause>>,
-    #[serde(default)]
-    pub bad_machines: Vec<Row<Endurance>>,
-    #[serde(default)]
-    pub recipes: Vec<Row<Vec<Measure>>>,
+    /// The rows of each section that was measured, by its name.
+    pub sections: BTreeMap<String, Vec<Row<Value>>>,
+}
+
+/// The rows of one section, as a reader sees them.
+#[derive(Debug, Default)]
+pub struct View {
+    pub tables: Vec<Table>,
+    /// For the published page.
+    pub charts: Vec<Chart>,
+    /// For the published page: the results of [`Row::loss`].
+    pub losses: Vec<Vec<String>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,7 +48,7 @@ pub struct Row<T> {
     pub id: String,
     pub name: String,
     pub members: usize,
-    /// In the order of [`Report::servers`]; Quorate is last.
+    /// One for each server of the section; Quorate is last.
     pub outcomes: Vec<Outcome<T>>,
 }
 
@@ -66,10 +59,11 @@ pub struct Outcome<T> {
     pub failure: Option<String>,
 }
 
-/// One figure of a run of the section `kubernetes`. Its cases have different figures.
+/// One figure of a run. Most sections have a list of these for each run.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Measure {
     pub name: String,
+    #[serde(deserialize_with = "null_as_nan")]
     pub value: f64,
     pub better: Better,
 }
@@ -87,6 +81,15 @@ impl Measure {
     pub fn new(name: &str, value: f64) -> Self {
         Self { name: name.into(), value, better: Better::Less }
     }
+
+    pub fn with(self, better: Better) -> Self {
+        Self { better, ..self }
+    }
+}
+
+/// JSON has `null` in place of a value that is not finite, such as a ratio to zero.
+fn null_as_nan<'de, D: Deserializer<'de>>(input: D) -> Result<f64, D::Error> {
+    Ok(Option::deserialize(input)?.unwrap_or(f64::NAN))
 }
 
 /// Selects the measure with this name from a run.
@@ -102,121 +105,54 @@ impl Row<Vec<Measure>> {
     }
 }
 
-/// One run of a speed row. CPU times are for one operation.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Figures {
-    pub operations_per_second: f64,
-    pub p50_ms: f64,
-    pub p99_ms: f64,
-    pub server_cpu_us: f64,
-    pub generator_cpu_us: Option<f64>,
-    /// Latencies at [`PERCENTILES`]; empty for etcd's benchmark program.
-    pub percentiles_ms: Vec<f64>,
-    /// Only for Quorate.
-    pub counts: Option<Counts>,
+impl View {
+    pub fn of(table: Table) -> Self {
+        Self { tables: vec![table], ..Self::default() }
+    }
+
+    /// One table with a line for each measure of each row. `label` names the line.
+    pub fn of_measures(
+        title: &str,
+        explanation: &'static str,
+        rows: &[Row<Vec<Measure>>],
+        label: Label,
+    ) -> Self {
+        let (mut lines, mut losses) = (Vec::new(), Vec::new());
+        for row in rows {
+            let line = |name: &str| {
+                let label = match label {
+                    Label::Measure => name.into(),
+                    Label::RowAndMeasure => format!("{}: {name}", row.title()),
+                };
+                [vec![label], row.compare(measure_named(name))].concat()
+            };
+            for Measure { name, better, .. } in row.measures() {
+                lines.push(line(name));
+                losses.extend(row.loss(name, measure_named(name), *better));
+            }
+            if row.measures().is_empty() {
+                // All servers have failed, and one line shows that.
+                lines.push(line("all"));
+            }
+        }
+        let first = if label == Label::Measure { "measure" } else { "figure" };
+        let head = [vec![first.into()], rows[0].compared_heads("", "ratio")].concat();
+        Self { losses, ..Self::of(Table::new(title, explanation, head, lines).with_failures(rows)) }
+    }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Footprint {
-    pub idle_mib: f64,
-    pub loaded_mib: f64,
-    pub restarted_mib: f64,
-    pub disk_loaded_mib: f64,
-    pub disk_compacted_mib: f64,
-    pub start_s: f64,
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Label {
+    /// For a table of one row.
+    Measure,
+    RowAndMeasure,
 }
 
 /// Selects one value of a run.
 pub type Figure<T> = fn(&T) -> f64;
 
-pub const FOOTPRINTS: [(&str, Figure<Footprint>); 6] = [
-    ("resident memory without keys, MiB", |run| run.idle_mib),
-    ("resident memory with the keys, MiB", |run| run.loaded_mib),
-    ("resident memory after a restart, MiB", |run| run.restarted_mib),
-    ("disk with the keys, MiB", |run| run.disk_loaded_mib),
-    ("disk 60 s after the deletes, MiB", |run| run.disk_compacted_mib),
-    ("start after kill -9, s", |run| run.start_s),
-];
-
-/// CPU times are for one operation. All figures but the first are those of the large store.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Large {
-    pub small_put_us: f64,
-    pub put_us: f64,
-    pub get_us: f64,
-    pub resident_mib: f64,
-    /// Only the last round ends with a restart.
-    pub start_s: Option<f64>,
-}
-
-const LARGE: [(&str, Figure<Large>); 6] = [
-    ("CPU of a put with 10,000 keys, µs", |run| run.small_put_us),
-    ("CPU of a put with 10,000,000 keys, µs", |run| run.put_us),
-    ("ratio of these two", |run| run.put_us / run.small_put_us),
-    ("CPU of a get from the disk, µs", |run| run.get_us),
-    ("resident memory, MiB", |run| run.resident_mib),
-    ("start after kill -9, s", |run| run.start_s.unwrap_or(f64::NAN)),
-];
-
-/// The writes during one event.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Pause {
-    /// The longest time between two acknowledgements.
-    pub gap_ms: f64,
-    pub p99_ms: f64,
-    pub longest_ms: f64,
-    /// Latencies at [`PERCENTILES`].
-    pub percentiles_ms: Vec<f64>,
-    pub writes: u64,
-    pub retried: usize,
-    pub failed: usize,
-    /// By how much the term has risen.
-    pub elections: u64,
-    pub event_s: f64,
-    pub note: String,
-    /// Seconds since the event began, each with the longest wait of a write that was due then, in ms.
-    pub timeline: Vec<(f32, f32)>,
-}
-
-/// One run on bad machines.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Endurance {
-    pub writes: usize,
-    pub reads: usize,
-    pub failed_writes: usize,
-    /// By how much the term has risen.
-    pub elections: u64,
-    pub lost_leases: usize,
-    /// Without a failover, the time that the run has left for one.
-    pub failover_s: f64,
-    pub has_failed_over: bool,
-}
-
-pub const ENDURANCE_COUNTS: [(&str, Figure<Endurance>, Better); 5] = [
-    ("writes", |run| run.writes as f64, Better::More),
-    ("reads", |run| run.reads as f64, Better::More),
-    ("failed writes", |run| run.failed_writes as f64, Better::Less),
-    ("elections", |run| run.elections as f64, Better::Less),
-    ("lost leases", |run| run.lost_leases as f64, Better::Less),
-];
-
 pub fn percentiles_ms(latencies: &Latencies) -> Vec<f64> {
     PERCENTILES.iter().map(|percentile| latencies.percentile_ms(*percentile)).collect()
-}
-
-impl Figures {
-    pub fn of(latencies: &Latencies, time: Duration, server_cpu: Duration) -> Self {
-        let operations = latencies.count() as f64;
-        Self {
-            operations_per_second: operations / time.as_secs_f64(),
-            p50_ms: latencies.percentile_ms(50.0),
-            p99_ms: latencies.percentile_ms(99.0),
-            server_cpu_us: server_cpu.as_secs_f64() * 1e6 / operations.max(1.0),
-            generator_cpu_us: None,
-            percentiles_ms: percentiles_ms(latencies),
-            counts: None,
-        }
-    }
 }
 
 /// The values of several runs.
@@ -230,7 +166,7 @@ pub struct Spread {
 
 impl Spread {
     /// Ignores missing figures and ratios to zero, which are not finite.
-    fn of(mut values: Vec<f64>) -> Option<Self> {
+    pub fn of(mut values: Vec<f64>) -> Option<Self> {
         values.retain(|value| value.is_finite());
         let (least, most) =
             (values.iter().copied().reduce(f64::min)?, values.iter().copied().reduce(f64::max)?);
@@ -245,7 +181,7 @@ impl Spread {
         format!("{} ±{:.0}%", number(self.median), (self.most - self.least) * 50.0 / self.median)
     }
 
-    fn with_extremes(self) -> String {
+    pub fn with_extremes(self) -> String {
         let [least, median, most] = [self.least, self.median, self.most].map(number);
         if self.runs == 1 { median } else { format!("{median} ({least} to {most})") }
     }
@@ -263,15 +199,6 @@ impl<T> Outcome<T> {
 }
 
 impl<T> Row<T> {
-    pub fn map<U>(&self, name: &str, part: impl Fn(&T) -> U) -> Row<U> {
-        let outcomes = self.outcomes.iter().map(|Outcome { server, runs, failure }| Outcome {
-            server: server.clone(),
-            runs: runs.iter().map(&part).collect(),
-            failure: failure.clone(),
-        });
-        Row { id: self.id.clone(), name: name.into(), members: self.members, outcomes: outcomes.collect() }
-    }
-
     pub fn title(&self) -> String {
         format!("{}, {}", self.name, members(self.members))
     }
@@ -280,7 +207,7 @@ impl<T> Row<T> {
         format!("{} x {}: {}", self.members, self.outcomes[contestant].server, self.name)
     }
 
-    fn cells(&self, text: impl Fn(&Outcome<T>) -> Option<String>) -> Vec<String> {
+    pub fn cells(&self, text: impl Fn(&Outcome<T>) -> Option<String>) -> Vec<String> {
         self.outcomes.iter().map(|outcome| outcome.cell(&text)).collect()
     }
 
@@ -298,12 +225,40 @@ impl<T> Row<T> {
         cells
     }
 
-    pub fn failures(&self) -> impl Iterator<Item = String> {
+    /// The heads for [`Self::cells`].
+    pub fn heads(&self, unit: &str) -> Vec<String> {
+        self.outcomes.iter().map(|outcome| format!("{}{unit}", outcome.server)).collect()
+    }
+
+    /// The heads for [`Self::compare`].
+    pub fn compared_heads(&self, unit: &str, ratio: &str) -> Vec<String> {
+        let others = self.heads("").into_iter().filter(|server| server != QUORATE);
+        self.heads(unit).into_iter().chain(others.map(|other| format!("{ratio}, {other} = 1"))).collect()
+    }
+
+    /// A line for a table of losses, if the median of a figure is worse for Quorate than for etcd.
+    pub fn loss(&self, name: &str, figure: impl Fn(&T) -> f64, better: Better) -> Option<Vec<String>> {
+        let etcd = self.outcomes.first()?.spread(&figure)?.median;
+        let ours = self.outcomes.last()?.spread(&figure)?.median;
+        let is_worse = match better {
+            Better::Less => ours > etcd,
+            Better::More => ours < etcd,
+            Better::Neither => false,
+        };
+        is_worse.then(|| vec![format!("{}: {name}", self.title()), number(etcd), number(ours)])
+    }
+
+    fn failures(&self) -> impl Iterator<Item = String> {
         self.outcomes.iter().filter_map(|outcome| {
             let reason = outcome.failure.as_ref()?.lines().next().unwrap_or_default();
             Some(format!("{} failed in \"{}\": {reason}", outcome.server, self.title()))
         })
     }
+}
+
+/// Changes the type of the runs, by way of JSON.
+pub fn convert<T: Serialize, U: DeserializeOwned>(rows: &[Row<T>]) -> Result<Vec<Row<U>>> {
+    Ok(serde_json::from_value(serde_json::to_value(rows)?)?)
 }
 
 pub fn members(count: usize) -> String {
@@ -329,7 +284,7 @@ pub fn number(value: f64) -> String {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Table {
     pub title: String,
     pub explanation: &'static str,
@@ -338,9 +293,21 @@ pub struct Table {
     /// Whether the columns after the first contain numbers.
     pub is_numeric: bool,
     pub failures: Vec<String>,
+    /// Plots around the table, which only the HTML page shows.
+    pub above: String,
+    pub below: String,
 }
 
 impl Table {
+    pub fn new(title: &str, explanation: &'static str, head: Vec<String>, rows: Vec<Vec<String>>) -> Self {
+        Self { title: title.into(), explanation, head, rows, is_numeric: true, ..Self::default() }
+    }
+
+    /// Adds the reason of each failure in these rows.
+    pub fn with_failures<T>(self, rows: &[Row<T>]) -> Self {
+        Self { failures: rows.iter().flat_map(Row::failures).collect(), ..self }
+    }
+
     /// The columns are aligned, so that the text is readable in a terminal, too.
     pub fn markdown(&self) -> String {
         let lines = || std::iter::once(&self.head).chain(&self.rows);
@@ -400,30 +367,24 @@ impl Report {
         Ok(Self { setting, servers, ..Self::default() })
     }
 
-    pub fn merge(paths: &[PathBuf]) -> Result<Self> {
-        fn add<T>(rows: &mut Vec<Row<T>>, later: Vec<Row<T>>) {
-            for row in later {
-                match rows.iter_mut().find(|earlier| earlier.title() == row.title()) {
-                    Some(earlier) => *earlier = row,
-                    None => rows.push(row),
-                }
+    /// Each row replaces an earlier one of the same work.
+    pub fn add<T: Serialize>(&mut self, section: &str, rows: &[Row<T>]) -> Result<()> {
+        for row in convert(rows)? {
+            let all = self.sections.entry(section.into()).or_default();
+            match all.iter_mut().find(|earlier| earlier.id == row.id && earlier.title() == row.title()) {
+                Some(earlier) => *earlier = row,
+                None => all.push(row),
             }
         }
+        Ok(())
+    }
+
+    pub fn merge(paths: &[PathBuf]) -> Result<Self> {
         let mut all = Self::default();
         for path in paths {
             let read = || anyhow::Ok(serde_json::from_slice(&fs::read(path)?)?);
-            let Self {
-                mut setting,
-                servers,
-                kubernetes,
-                speed,
-                features,
-                footprint,
-                large,
-                never_stops,
-                bad_machines,
-                recipes,
-            } = read().map_err(|error| anyhow!("--merge {}: {error}", path.display()))?;
+            let Self { mut setting, servers, sections } =
+                read().map_err(|error| anyhow!("--merge {}: {error}", path.display()))?;
             if !all.servers.is_empty() && all.servers != servers {
                 let (path, expected) = (path.display(), &all.servers);
                 bail!("--merge {path}: its servers are {servers:?}, not {expected:?}");
@@ -431,257 +392,58 @@ impl Report {
             all.servers = servers;
             setting.retain(|sentence| !all.setting.contains(sentence));
             all.setting.extend(setting);
-            add(&mut all.kubernetes, kubernetes);
-            add(&mut all.speed, speed);
-            add(&mut all.features, features);
-            add(&mut all.footprint, footprint);
-            add(&mut all.large, large);
-            add(&mut all.never_stops, never_stops);
-            add(&mut all.bad_machines, bad_machines);
-            add(&mut all.recipes, recipes);
+            sections.iter().try_for_each(|(section, rows)| all.add(section, rows))?;
         }
         Ok(all)
     }
 
     /// The numbers of rows in which Quorate has worked and failed.
     pub fn count(&self) -> (usize, usize) {
-        fn failed<T>(rows: &[Row<T>]) -> Vec<bool> {
-            rows.iter().map(|row| row.outcomes.last().is_some_and(|ours| ours.failure.is_some())).collect()
+        let ours = || self.sections.values().flatten().filter_map(|row| row.outcomes.last());
+        let failed = ours().filter(|ours| ours.failure.is_some()).count();
+        (ours().count() - failed, failed)
+    }
+
+    /// The view of each section that has rows.
+    pub fn views(&self) -> Result<Vec<(&'static Section, View)>> {
+        let mut views = Vec::new();
+        for section in &SECTIONS {
+            let Some(rows) = self.sections.get(section.name) else { continue };
+            let mut view = (section.view)(rows)
+                .with_context(|| format!("cannot read the figures of the section {}", section.name))?;
+            view.tables.retain(|table| !table.rows.is_empty() || !table.failures.is_empty());
+            views.push((section, view));
         }
-        let Self { kubernetes, speed, footprint, large, never_stops, bad_machines, .. } = self;
-        let rows = [
-            failed(kubernetes),
-            failed(speed),
-            failed(&self.features),
-            failed(footprint),
-            failed(large),
-            failed(never_stops),
-            failed(bad_machines),
-            failed(&self.recipes),
-        ]
-        .concat();
-        let failed = rows.iter().filter(|failed| **failed).count();
-        (rows.len() - failed, failed)
+        Ok(views)
     }
 
     pub fn save(&self, path: &Path) -> Result<()> {
-        let json = serde_json::to_string(self)?;
-        for (extension, text) in [("md", self.markdown()), ("json", json), ("html", page::render(self))] {
-            write(&path.with_added_extension(extension), &text)?;
-        }
-        Ok(())
+        // The figures are saved first, so that an error in a view does not lose them.
+        write(&path.with_added_extension("json"), &serde_json::to_string(self)?)?;
+        write(&path.with_added_extension("md"), &self.markdown()?)?;
+        write(&path.with_added_extension("html"), &page::render(self, &self.tables()?))
     }
 
-    pub fn markdown(&self) -> String {
-        let apart = [features::table::table(self), self.endurance(), recipes::table(self)];
-        let apart = apart.into_iter().filter(|table| !table.rows.is_empty());
-        let apart: String = apart.map(|table| table.markdown()).collect();
-        format!("{}\n{}{apart}", self.setting.join(" "), self.markdown_tables())
+    pub fn markdown(&self) -> Result<String> {
+        Ok(format!("{}\n{}", self.setting.join(" "), markdown(&self.tables()?)))
     }
 
-    /// All tables but [`features::table::table`], [`Self::endurance`] and [`recipes::table`], which the manual shows apart.
-    pub fn markdown_tables(&self) -> String {
-        let [ceilings, threads] = counts::tables(self);
-        let tables = [
-            self.rates(),
-            self.latencies(),
-            ceilings,
-            threads,
-            self.footprints(),
-            self.large_stores(),
-            self.pauses(),
-            self.events(),
-        ];
-        let tables = self.kubernetes_cases().chain(tables).filter(|table| !table.rows.is_empty());
-        tables.map(|table| table.markdown()).collect()
+    fn tables(&self) -> Result<Vec<Table>> {
+        Ok(self.views()?.into_iter().flat_map(|(_, view)| view.tables).collect())
     }
+}
 
-    /// The numbers of members in the speed rows, in rising order.
-    pub fn speed_sizes(&self) -> BTreeSet<usize> {
-        self.speed.iter().map(|row| row.members).collect()
-    }
+pub fn markdown<'a>(tables: impl IntoIterator<Item = &'a Table>) -> String {
+    tables.into_iter().map(Table::markdown).collect()
+}
 
-    /// The heads for [`Row::cells`].
-    pub fn heads(&self, unit: &str) -> Vec<String> {
-        self.servers.iter().map(|server| format!("{server}{unit}")).collect()
-    }
-
-    /// Like [`Self::heads`], for the events, which a smoke run has only for Quorate.
-    fn event_heads(&self, unit: &str) -> Vec<String> {
-        let outcomes = self.never_stops.iter().take(1).flat_map(|row| &row.outcomes);
-        outcomes.map(|outcome| format!("{}{unit}", outcome.server)).collect()
-    }
-
-    /// The heads for [`Row::compare`].
-    pub fn compared_heads(&self, unit: &str, ratio: &str) -> Vec<String> {
-        let others = self.servers.iter().filter(|server| *server != QUORATE);
-        self.heads(unit).into_iter().chain(others.map(|other| format!("{ratio}, {other} = 1"))).collect()
-    }
-
-    fn speed_table(
-        &self,
-        heads: [Vec<String>; 2],
-        cells: impl Fn(&Row<Figures>) -> [Vec<String>; 2],
-    ) -> Table {
-        let row = |row: &Row<Figures>| {
-            [vec![row.name.clone(), row.members.to_string()], cells(row).concat()].concat()
-        };
-        Table {
-            title: "".into(),
-            explanation: "",
-            head: [vec!["work".into(), "members".into()], heads.concat()].concat(),
-            rows: self.speed.iter().map(row).collect(),
-            is_numeric: true,
-            failures: Vec::new(),
-        }
-    }
-
-    /// One table for each case.
-    pub fn kubernetes_cases(&self) -> impl Iterator<Item = Table> {
-        self.kubernetes.iter().map(|row| {
-            let line = |name: &str| [vec![name.into()], row.compare(measure_named(name))].concat();
-            let mut rows: Vec<_> = row.measures().iter().map(|measure| line(&measure.name)).collect();
-            if rows.is_empty() {
-                // All servers have failed, and one line shows that.
-                rows.push(line("all"));
-            }
-            Table {
-                title: format!("Kubernetes: {}", row.title()),
-                explanation: "Clients and members use TLS with certificates on both sides.",
-                head: [vec!["measure".into()], self.compared_heads("", "ratio")].concat(),
-                rows,
-                is_numeric: true,
-                failures: row.failures().collect(),
-            }
-        })
-    }
-
-    pub fn rates(&self) -> Table {
-        Table {
-            title: "Rate and CPU".into(),
-            explanation: "Operations per second, and CPU time of all members for one operation. Medians of \
-                the rounds; ± is half the distance between the best and the worst round.",
-            failures: self.speed.iter().flat_map(Row::failures).collect(),
-            ..self
-                .speed_table([self.compared_heads(" /s", "rate"), self.compared_heads(" µs", "CPU")], |row| {
-                    [row.compare(|run| run.operations_per_second), row.compare(|run| run.server_cpu_us)]
-                })
-        }
-    }
-
-    pub fn latencies(&self) -> Table {
-        let latency = |outcome: &Outcome<Figures>| {
-            let (p50, p99) = (outcome.spread(|run| run.p50_ms)?, outcome.spread(|run| run.p99_ms)?);
-            Some(format!("{} / {}", number(p50.median), number(p99.median)))
-        };
-        let generator = |row: &Row<Figures>| {
-            let times = row.outcomes.last()?.runs.iter().filter_map(|run| run.generator_cpu_us);
-            Spread::of(times.collect()).map(|time| number(time.median))
-        };
-        Table {
-            title: "Latency".into(),
-            explanation: "Median and 99th percentile at the rates above. The last column is the CPU time of \
-                the load generator for one operation on Quorate.",
-            ..self.speed_table([self.heads(" p50 / p99 ms"), vec!["generator µs".into()]], |row| {
-                [row.cells(latency), vec![generator(row).unwrap_or_default()]]
-            })
-        }
-    }
-
-    pub fn footprints(&self) -> Table {
-        let rows =
-            |row| FOOTPRINTS.map(|(name, figure)| [vec![name.into()], Row::compare(row, figure)].concat());
-        Table {
-            title: "Memory, disk and start".into(),
-            explanation: "One member with 1,000,000 keys of 64 B and random values of 256 B. The disk \
-                includes the WAL. The deletes remove 61 % of the keys, and a compaction follows them.",
-            head: [vec!["measure".into()], self.compared_heads("", "ratio")].concat(),
-            rows: self.footprint.iter().flat_map(rows).collect(),
-            is_numeric: true,
-            failures: self.footprint.iter().flat_map(Row::failures).collect(),
-        }
-    }
-
-    pub fn large_stores(&self) -> Table {
-        let rows = |row| LARGE.map(|(name, figure)| [vec![name.into()], Row::compare(row, figure)].concat());
-        Table {
-            title: "More data than memory".into(),
-            explanation: "One member with 2 GB of memory, and 10,000,000 keys of 32 B with values of 1 KB. The \
-                puts of 100 clients replace keys all over the store.",
-            head: [vec!["measure".into()], self.compared_heads("", "ratio")].concat(),
-            rows: self.large.iter().flat_map(rows).collect(),
-            is_numeric: true,
-            failures: self.large.iter().flat_map(Row::failures).collect(),
-        }
-    }
-
-    pub fn pauses(&self) -> Table {
-        let row = |row: &Row<Pause>| {
-            let gaps = row.cells(|outcome| outcome.spread(|run| run.gap_ms).map(Spread::with_extremes));
-            let slowest =
-                row.cells(|outcome| outcome.spread(|run| run.longest_ms).map(|all| number(all.most)));
-            let failed = row
-                .cells(|outcome| Some(outcome.runs.iter().map(|run| run.failed).sum::<usize>().to_string()));
-            let p99 = row.cells(|outcome| outcome.spread(|run| run.p99_ms).map(|all| number(all.median)));
-            let elections =
-                row.cells(|outcome| Some(outcome.runs.iter().map(|run| run.elections).max()?.to_string()));
-            [vec![row.name.clone()], gaps, p99, slowest, failed, elections].concat()
-        };
-        let heads = [" gap ms", " p99 ms", " slowest ms", " failed", " elections"]
-            .map(|unit| self.event_heads(unit))
-            .concat();
-        Table {
-            title: "Never stops".into(),
-            explanation: "Three members receive 2,000 writes per second. The gap is the longest time between \
-                two acknowledgements: the median of the runs, with the extremes. The slowest write and the \
-                number of failed writes are of all runs. A write fails if it has no success within 5 s, \
-                including retries.",
-            head: [vec!["during".into()], heads].concat(),
-            rows: self.never_stops.iter().map(row).collect(),
-            is_numeric: true,
-            failures: self.never_stops.iter().flat_map(Row::failures).collect(),
-        }
-    }
-
-    pub fn endurance(&self) -> Table {
-        let count = |value: f64| if value < 100.0 { value.to_string() } else { number(value) };
-        let failover = |outcome: &Outcome<Endurance>| {
-            let bound = if outcome.runs.iter().all(|run| run.has_failed_over) { "" } else { "over " };
-            Some(format!("{bound}{}", number(outcome.spread(|run| run.failover_s)?.median)))
-        };
-        let row = |row: &Row<Endurance>| {
-            let counts = ENDURANCE_COUNTS.map(|(_, figure, _)| {
-                row.cells(|outcome| outcome.spread(figure).map(|all| count(all.median)))
-            });
-            [vec![row.name.clone()], counts.concat(), row.cells(failover)].concat()
-        };
-        let heads = ENDURANCE_COUNTS.map(|(name, ..)| self.heads(&format!(" {name}")));
-        Table {
-            title: "Service on bad machines".into(),
-            explanation: "All three members have the same flaw. 6 clients put values of 4 KiB and 3 clients \
-                read, each with a pause of 25 ms after a request. 3 leases of 5 s are renewed every second. In \
-                the middle of the run, the leader is killed, which needs one election. Elections are new terms. \
-                A write fails if it has no success within 15 s, including retries. The failover lasts from the \
-                kill until a new write succeeds.",
-            head: [vec!["machines".into()], heads.concat(), self.heads(" failover s")].concat(),
-            rows: self.bad_machines.iter().map(row).collect(),
-            is_numeric: true,
-            failures: self.bad_machines.iter().flat_map(Row::failures).collect(),
-        }
-    }
-
-    pub fn events(&self) -> Table {
-        let note = |outcome: &Outcome<Pause>| Some(outcome.runs.last()?.note.clone());
-        let rows = self.never_stops.iter().map(|row| [vec![row.name.clone()], row.cells(note)].concat());
-        Table {
-            title: "The events themselves".into(),
-            explanation: "A server can avoid pauses by working slowly, so this is its progress in the \
-                last run.",
-            head: [vec!["event".into()], self.event_heads("")].concat(),
-            rows: rows.filter(|cells| cells[1..].iter().any(|cell| !cell.is_empty())).collect(),
-            is_numeric: false,
-            failures: Vec::new(),
-        }
+#[cfg(test)]
+impl<T> Row<T> {
+    /// A row of one member with these runs.
+    pub fn example(name: &str, etcd: impl Into<Vec<T>>, ours: impl Into<Vec<T>>) -> Self {
+        let outcome = |server: &str, runs| Outcome { server: server.into(), runs, failure: None };
+        let outcomes = vec![outcome("etcd", etcd.into()), outcome(QUORATE, ours.into())];
+        Self { id: name.into(), name: name.into(), members: 1, outcomes }
     }
 }
 
@@ -689,22 +451,40 @@ impl Report {
 mod tests {
     use super::*;
 
-    fn row(etcd: &[f64], quorate: &[f64]) -> Row<f64> {
-        let outcome =
-            |server: &str, runs: &[f64]| Outcome { server: server.into(), runs: runs.into(), failure: None };
-        let outcomes = vec![outcome("etcd", etcd), outcome(QUORATE, quorate)];
-        Row { id: "put".into(), name: "put".into(), members: 1, outcomes }
+    #[test]
+    fn the_losses_are_the_figures_in_which_etcd_was_better() {
+        let run = |value| {
+            let figures = [("rate", Better::More), ("disk", Better::Less), ("cores", Better::Neither)];
+            Vec::from(figures.map(|(name, better)| Measure::new(name, value).with(better)))
+        };
+        let lost = |etcd, ours| {
+            View::of_measures("", "", &[Row::example("pods", [run(etcd)], [run(ours)])], Label::Measure)
+                .losses
+        };
+        assert_eq!(lost(1.0, 2.0), [["pods, 1 member: disk", "1.00", "2.00"]]);
+        assert_eq!(lost(2.0, 1.0), [["pods, 1 member: rate", "2.00", "1.00"]]);
+    }
+
+    #[test]
+    fn a_later_row_replaces_the_earlier_one_and_may_have_infinite_values() -> Result<()> {
+        let mut report = Report::default();
+        for ours in [5.0, f64::INFINITY] {
+            let run = |value| vec![Measure::new("ratio", value)];
+            report.add("footprint", &[Row::example("keys", [run(1.0)], [run(ours)])])?;
+        }
+        assert_eq!(report.tables()?[0].rows, [["ratio", "1.00", "", ""]]);
+        Ok(())
     }
 
     #[test]
     fn ratios_are_computed_within_each_round() {
-        let cells = row(&[100.0, 200.0, 400.0], &[200.0, 400.0, 800.0]).compare(|run| *run);
+        let cells = Row::example("put", [100.0, 200.0, 400.0], [200.0, 400.0, 800.0]).compare(|run| *run);
         assert_eq!(cells, ["200 ±75%", "400 ±75%", "2.00 ±0%"]);
     }
 
     #[test]
     fn a_failed_server_has_no_figure_and_no_ratio() {
-        let mut row = row(&[1.0], &[2.0, 2.0]);
+        let mut row = Row::example("put", [1.0], [2.0, 2.0]);
         row.outcomes[0].failure = Some("no leader\nits log".into());
         assert_eq!(row.compare(|run| *run), ["failed", "2.00 ±0%", ""]);
         assert_eq!(row.failures().collect::<Vec<_>>(), ["etcd failed in \"put, 1 member\": no leader"]);

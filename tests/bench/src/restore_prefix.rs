@@ -1,10 +1,9 @@
 //! Deletes one prefix of a large cluster, and measures `quorate snapshot restore-prefix` from its continuous backup.
 
 use crate::{
-    Contestant, QUOTA,
-    footprint::mib,
-    manual,
-    report::{self, Report, Table, number},
+    report::{Label, Measure, Row, View, number},
+    servers::{Contestant, QUOTA, mib},
+    session::Session,
 };
 use harness::{
     backup::{Backup, NO_VERIFICATION},
@@ -19,24 +18,36 @@ const VALUE_BYTES: usize = 1_000;
 /// The keys of all teams alternate, so each part of the backup has some of the prefix.
 const TEAMS: usize = 100;
 const PREFIX: [&str; 2] = ["/team-7/", "/team-70"];
+const TIME: &str = "time of the command, s";
 const TIME_MAX: Duration = Duration::from_secs(60);
+const MEMORY: &str = "its largest resident memory, MiB";
 const MEMORY_MAX_MIB: f64 = 512.0;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 
-#[derive(clap::Args, Debug)]
-pub struct Options {
-    /// Use a thousandth of the keys. This shows that the row works; the figures mean nothing.
-    #[arg(long)]
-    smoke: bool,
-    /// Also replace this part of the benchmark page of the manual.
-    #[arg(long, conflicts_with = "smoke")]
-    publish: bool,
+pub async fn run(session: &mut Session<'_>) -> Result<()> {
+    let keys = if session.options.smoke { 1_000 } else { 1_000_000 };
+    let name = format!("A prefix with {} of {} keys", number((keys / TEAMS) as f64), number(keys as f64));
+    session.single_row(&name, 1, 1, async |contestant| measure(contestant, keys).await).await
 }
 
-pub async fn run(options: &Options) -> Result<()> {
-    let keys = if options.smoke { 1_000 } else { 1_000_000 };
-    let ours =
-        Contestant { name: report::QUORATE, server: Server::Quorate, binary: Server::Quorate.binary()? };
+pub fn view(rows: &[Row<Vec<Measure>>]) -> View {
+    let explanation = "`bench restore-prefix` deletes a prefix of one member, and \
+        [restores it](../guides/backup.md#restore-one-prefix) from a backup in a directory. The values are 1,000 \
+        random bytes. The backup is not in the page cache. etcd has no such command.";
+    let mut view = View::of_measures(&rows[0].name, explanation, rows, Label::Measure);
+    let table = &mut view.tables[0];
+    table.head.push("limit".into());
+    for line in &mut table.rows {
+        line.push(match line[0].as_str() {
+            TIME => number(TIME_MAX.as_secs_f64()),
+            MEMORY => number(MEMORY_MAX_MIB),
+            _ => String::new(),
+        });
+    }
+    view
+}
+
+async fn measure(ours: &Contestant, keys: usize) -> Result<Vec<Measure>> {
     let cluster = ours.start(1, &QUOTA).await?;
     load::fill(&cluster, keys, |number| PutRequest {
         value: value(number, VALUE_BYTES),
@@ -84,29 +95,13 @@ pub async fn run(options: &Options) -> Result<()> {
     restore.wait_success().await?;
     let (time, memory_mib) = (begun.elapsed(), mib(peak_bytes));
     ensure!(content().await? == saved, "the restored keys differ from the deleted ones");
-
-    let row = |name: &str, figure: f64, limit: Option<f64>| {
-        vec![name.into(), number(figure), limit.map(number).unwrap_or_default()]
-    };
-    let table = Table {
-        title: format!("A prefix with {} of {} keys", number(saved.len() as f64), number(keys as f64)),
-        explanation: "`bench restore-prefix` deletes a prefix of one member, and \
-                      [restores it](../guides/backup.md#restore-one-prefix) from a backup in a directory. The values \
-                      are 1,000 random bytes. The backup is not in the page cache. etcd has no such command.",
-        head: ["measure", report::QUORATE, "limit"].map(String::from).into(),
-        rows: vec![
-            row("size of the backup, MB", backup_bytes as f64 / 1e6, None),
-            row("time of the command, s", time.as_secs_f64(), Some(TIME_MAX.as_secs_f64())),
-            row("its largest resident memory, MiB", memory_mib, Some(MEMORY_MAX_MIB)),
-        ],
-        is_numeric: true,
-        failures: Vec::new(),
-    };
-    let text = format!("{}\n{}", Report::new(&[ours], options.smoke)?.setting.join("\n"), table.markdown());
-    print!("{text}");
-    if options.publish {
-        manual::publish_part(&programs::workspace().join("docs"), "Restore of one prefix", &text)?;
-    }
-    ensure!(time <= TIME_MAX && memory_mib <= MEMORY_MAX_MIB, "the restore has exceeded a limit");
-    Ok(())
+    ensure!(
+        time <= TIME_MAX && memory_mib <= MEMORY_MAX_MIB,
+        "the restore needed {time:.1?} and {memory_mib:.0} MiB, but the limits are {TIME_MAX:?} and {MEMORY_MAX_MIB} MiB"
+    );
+    Ok(vec![
+        Measure::new("size of the backup, MB", backup_bytes as f64 / 1e6),
+        Measure::new(TIME, time.as_secs_f64()),
+        Measure::new(MEMORY, memory_mib),
+    ])
 }

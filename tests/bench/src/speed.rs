@@ -1,16 +1,17 @@
 //! The speed rows: rate, latency and CPU time of clients that send as fast as the server responds.
 
-use super::{
-    Options, QUOTA, SPEED_ROUNDS, Section, Session,
-    callgrind::Counted,
+pub mod table;
+
+use crate::{
+    Options, SPEED_ROUNDS,
     counts::{
         Counts,
         perf::{self, Counter},
         threads::Threads,
     },
-    cpu, own_cpu,
-    report::{Figures, number},
-    settle,
+    report::percentiles_ms,
+    servers::{Contestant, Kept, QUOTA, cpu, own_cpu, settle},
+    session::Session,
 };
 use bytes::{Buf as _, Bytes};
 use futures::future::{join, try_join, try_join_all};
@@ -31,7 +32,8 @@ use quorate_web::proto::{
     },
     v3lockpb::{LockRequest, LockResponse, UnlockRequest},
 };
-use std::cell::RefCell;
+use std::{cell::RefCell, collections::BTreeSet};
+use table::Figures;
 
 const VALUE_BYTES: usize = 256;
 const RANGE_KEYS: usize = 10_000;
@@ -96,70 +98,44 @@ static WORKLOADS: [Workload; 11] = [
     workload("lock", "lock and unlock, 50 clients", Work::Lock, 50, 10),
 ];
 
-pub fn ids() -> impl Iterator<Item = &'static str> {
-    WORKLOADS.iter().map(|workload| workload.id)
+pub fn ids() -> Vec<&'static str> {
+    WORKLOADS.iter().map(|workload| workload.id).collect()
 }
 
 fn selected(options: &Options, size: usize) -> impl Iterator<Item = &'static Workload> {
     // Each member serves ranges and watches alone, so more members show nothing new.
     let exists = move |workload: &Workload| size == 1 || !matches!(workload.work, Work::Range | Work::Watch);
-    WORKLOADS.iter().filter(move |workload| exists(workload) && options.selects(Section::Speed, workload.id))
-}
-
-/// Number of runs of each contestant.
-pub fn runs(options: &Options) -> usize {
-    options.sizes().iter().flat_map(|size| selected(options, *size)).count() * options.rounds(SPEED_ROUNDS)
+    WORKLOADS.iter().filter(move |workload| exists(workload) && options.selects(workload.id))
 }
 
 pub async fn run(session: &mut Session<'_>) -> Result<()> {
-    let options = session.options;
+    let (options, rounds) = (session.options, session.options.rounds(SPEED_ROUNDS));
     let time = if options.smoke { RUN_SMOKE } else { options.run_time() };
+    session.expect(options.sizes().iter().flat_map(|size| selected(options, *size)).count() * rounds);
     for &size in options.sizes() {
-        let mut clusters: Vec<Option<Cluster>> = session.contestants.iter().map(|_| None).collect();
+        let mut clusters = Kept::new();
         for workload in selected(options, size) {
-            let mut row = session.row(workload.id, workload.name, size);
-            let mut is_prepared = vec![false; clusters.len()];
-            let measure = async |at: usize| {
-                let cluster = match clusters[at].take() {
-                    Some(cluster) => cluster,
-                    None => session.contestants[at].start(size, &QUOTA).await?,
+            let (mut row, mut filled) = (session.row(workload.id, workload.name, size), BTreeSet::new());
+            let measure = async |contestant: &Contestant| {
+                let is_first = filled.insert(contestant.name);
+                let run = async |cluster: &mut Cluster| {
+                    let run = async {
+                        if is_first {
+                            workload.fill(cluster, options.smoke).await?;
+                        }
+                        workload.measure(cluster, time, options.smoke).await
+                    };
+                    tokio::time::timeout(time * 2 + OVERTIME, run).await?
                 };
-                let run = async {
-                    if !std::mem::replace(&mut is_prepared[at], true) {
-                        workload.fill(&cluster, options.smoke).await?;
-                    }
-                    workload.measure(&cluster, time, options.smoke).await
-                };
-                let figures = tokio::time::timeout(time * 2 + OVERTIME, run).await??;
-                clusters[at] = Some(cluster);
-                Ok(figures)
+                clusters.run(contestant, async || contestant.start(size, &QUOTA).await, run).await
             };
-            session.alternate(&mut row, options.rounds(SPEED_ROUNDS), measure).await;
+            session.alternate(&mut row, rounds, measure).await;
             // New clusters make a row independent of the rows before it.
             if !options.smoke {
-                clusters.fill_with(|| None);
+                clusters = Kept::new();
             }
-            session.report.speed.push(row);
-            session.save()?;
+            session.save(&[row])?;
         }
-    }
-    Ok(())
-}
-
-/// Prints the instructions and allocations for one operation of each selected row.
-pub async fn count(options: &Options) -> Result<()> {
-    println!("| work | instructions | allocations |\n|---|---|---|");
-    for workload in selected(options, 1) {
-        let counted = Counted::start().await?;
-        workload.fill(&counted.cluster, options.smoke).await?;
-        let connections = Connection::open_many(&counted.cluster.addresses(), workload.connections).await?;
-        let clients = Clients::prepare(workload, &connections).await?;
-        let run = async || Ok(clients.run(options.run_time()).await?.count());
-        // valgrind translates each piece of code at its first use, which would shrink the batches.
-        counted.each(run()).await?;
-        let work = counted.each(run()).await?;
-        let allocations = if work.allocations > 0.0 { number(work.allocations) } else { "no symbols".into() };
-        println!("| {} | {} | {allocations} |", workload.name, number(work.instructions));
     }
     Ok(())
 }
@@ -199,9 +175,16 @@ impl Workload {
         let (elapsed, own) = (start.elapsed(), own_cpu()? - own_before);
         // Work that the server has put off until after its responses counts, too.
         settle().await;
+        let operations = latencies.count() as f64;
+        let each_us = |time: Duration| time.as_secs_f64() * 1e6 / operations;
         let mut figures = Figures {
-            generator_cpu_us: Some(own.as_secs_f64() * 1e6 / latencies.count() as f64),
-            ..Figures::of(&latencies, elapsed, cpu(cluster).saturating_sub(server_before))
+            operations_per_second: operations / elapsed.as_secs_f64(),
+            p50_ms: latencies.percentile_ms(50.0),
+            p99_ms: latencies.percentile_ms(99.0),
+            server_cpu_us: each_us(cpu(cluster).saturating_sub(server_before)),
+            generator_cpu_us: each_us(own),
+            percentiles_ms: percentiles_ms(&latencies),
+            counts: None,
         };
         if cluster.is_quorate() {
             let counts =

@@ -1,5 +1,10 @@
 //! Runs the same Python program against ZooKeeper (Debian's packages) and Quorate.
 
+use crate::{
+    report::{Row, Table, View},
+    servers::Contestant,
+    session::Session,
+};
 use harness::prelude::*;
 use serde::Deserialize;
 use std::{
@@ -110,8 +115,28 @@ fn measure(folder: &Path, client: &str, addresses: &str) -> Result<Measured> {
     serde_json::from_str(&output).with_context(|| format!("{client} printed: {output}"))
 }
 
-/// Compares the results. Only Quorate's losses and overlaps count as failures.
-pub async fn run() -> Result<()> {
+/// The name of a figure, and its text for each of the three clients.
+type Line = [String; 4];
+
+pub async fn run(session: &mut Session<'_>) -> Result<()> {
+    session.single_row("one Python program", MEMBERS, 1, compare).await
+}
+
+/// Shows the last run of the Quorate under test.
+pub fn view(rows: &[Row<Vec<Line>>]) -> View {
+    let run = rows[0].outcomes.last().and_then(|ours| ours.runs.last());
+    let head = ["measure", "ZooKeeper, kazoo", "Quorate, python-etcd (v2)", "Quorate, etcd3gw (v3)"];
+    let table = Table::new(
+        "ZooKeeper and Quorate",
+        "One Python program uses three members of each system. Times and memory are relative to ZooKeeper.",
+        head.map(String::from).into(),
+        run.into_iter().flatten().map(|line| line.to_vec()).collect(),
+    );
+    View::of(Table { is_numeric: false, ..table.with_failures(rows) })
+}
+
+/// Only Quorate's losses and overlaps count as failures.
+async fn compare(ours: &Contestant) -> Result<Vec<Line>> {
     let (jars, folder) = (fetch()?, programs::install("peers/zookeeper", INSTALL)?);
     let began = Instant::now();
     let servers = ZooKeeperCluster::start(&jars).await?;
@@ -121,7 +146,7 @@ pub async fn run() -> Result<()> {
     drop(servers);
 
     let began = Instant::now();
-    let cluster = Cluster::start(Server::Quorate, MEMBERS, &[]).await?;
+    let cluster = ours.start(MEMBERS, &[]).await?;
     let own_start = began.elapsed();
     let own = [
         measure(&folder, "python-etcd", &cluster.endpoints())?,
@@ -129,33 +154,24 @@ pub async fn run() -> Result<()> {
     ];
     let own_bytes = cluster.members.iter().map(|member| member.resident_bytes()).sum::<Result<u64, _>>()?;
 
-    println!(
-        "| {MEMBERS} members, one Python program | ZooKeeper, kazoo | Quorate, python-etcd (v2) | Quorate, \
-         etcd3gw (v3) |\n|---|---|---|---|"
-    );
-    let ratios = |what: &str, figure: fn(&Measured) -> f64| {
-        let [v2, v3] = [&own[0], &own[1]].map(|own| figure(own) / figure(&kazoo));
-        println!("| {what} | 1 | {v2:.2} | {v3:.2} |");
-    };
-    ratios("time of a write", |measured| measured.write_ms);
-    ratios("time from one holder of a lock to the next", |measured| measured.hand_over_ms);
-    println!(
-        "| requests for that | {:.1} | {:.1} | {:.1} |",
-        kazoo.requests, own[0].requests, own[1].requests
-    );
-    println!(
-        "| messages of 1,000 that a subscriber missed | {} | {} | {} |",
-        kazoo.lost, own[0].lost, own[1].lost
-    );
-    println!("| to install | Java and {} packages | one program | one program |", PACKAGES.len());
-    println!("| configuration files for each member | 2 | 0 | 0 |");
-    let [start, memory] =
-        [own_start.as_secs_f64() / kazoo_start.as_secs_f64(), own_bytes as f64 / kazoo_bytes as f64];
-    println!(
-        "| time until all members are ready | 1 | {start:.2} | {start:.2} |\n| memory | 1 | {memory:.2} | \
-         {memory:.2} |"
-    );
     let is_kept = own.iter().all(|own| own.lost == 0 && own.overlaps == 0);
-    ensure!(is_kept, "Quorate lost a message or granted a lock twice");
-    Ok(())
+    ensure!(is_kept, "Quorate lost a message or granted a lock twice: {own:?}");
+
+    let line = |name: &str, [kazoo, v2, v3]: [String; 3]| [name.into(), kazoo, v2, v3];
+    let relative = |values: [f64; 3]| values.map(|value| format!("{:.2}", value / values[0]));
+    let clients = [&kazoo, &own[0], &own[1]];
+    let install = format!("Java and {} packages", PACKAGES.len());
+    Ok(vec![
+        line("time of a write", relative(clients.map(|it| it.write_ms))),
+        line("time from one holder of a lock to the next", relative(clients.map(|it| it.hand_over_ms))),
+        line("requests for that", clients.map(|it| format!("{:.1}", it.requests))),
+        line("messages of 1,000 that a subscriber missed", clients.map(|it| it.lost.to_string())),
+        line("to install", [&install, "one program", "one program"].map(String::from)),
+        line("configuration files for each member", ["2", "0", "0"].map(String::from)),
+        line(
+            "time until all members are ready",
+            relative([kazoo_start, own_start, own_start].map(|time| time.as_secs_f64())),
+        ),
+        line("memory", relative([kazoo_bytes, own_bytes, own_bytes].map(|bytes| bytes as f64))),
+    ])
 }

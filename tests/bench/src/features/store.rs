@@ -1,7 +1,10 @@
 //! One member with drawn data, and the measurement of the CPU time that a feature needs on it.
 
 use super::data::{Data, Drawn};
-use crate::{Contestant, Options, QUOTA, cpu, own_cpu, settle};
+use crate::{
+    Options,
+    servers::{Contestant, QUOTA, cpu, own_cpu, settle},
+};
 use harness::{load::Until, prelude::*};
 use nix::sys::{
     resource::{UsageWho, getrusage},
@@ -11,8 +14,6 @@ use serde::{Deserialize, Serialize};
 
 const REPEAT_TIME: Duration = Duration::from_millis(200);
 const SETTLE_LIMIT: Duration = Duration::from_secs(30);
-/// Even a single member of etcd waits for an election timeout, which would be most of a smoke run.
-const QUICK_ELECTION: [&str; 2] = ["--heartbeat-interval=10", "--election-timeout=100"];
 
 /// The CPU time of one use of a feature.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -41,12 +42,11 @@ impl std::ops::Deref for Store {
 
 impl Store {
     pub async fn open(contestant: &Contestant, data: Data, keys: usize, options: &Options) -> Result<Self> {
-        let is_etcd = contestant.server == Server::Etcd;
-        let flags = [&QUOTA[..], if is_etcd && options.smoke { &QUICK_ELECTION } else { &[] }].concat();
-        let cluster = if is_etcd && data == Data::Tree {
-            Cluster::start(Server::EtcdV2, 1, &[&flags[..], &["--enable-v2=true"]].concat()).await?
+        let cluster = if contestant.server == Server::Etcd && data == Data::Tree {
+            let flags = [&QUOTA[..], &["--enable-v2=true"]].concat();
+            Contestant::new(Server::EtcdV2, options)?.start(1, &flags).await?
         } else {
-            contestant.start(1, &flags).await?
+            contestant.start(1, &QUOTA).await?
         };
         let drawn = Drawn::write(&cluster, data, keys).await?;
         let (repeat_time, settle_limit) = match options.smoke {

@@ -1,10 +1,7 @@
 //! The table of the features, and their losses against etcd.
 
 use super::store::Cpu;
-use crate::{
-    manual,
-    report::{Better, Report, Row, Table, number},
-};
+use crate::report::{Better, Row, Table, View, number};
 use serde::{Deserialize, Serialize};
 
 /// One run of a feature.
@@ -15,7 +12,7 @@ pub struct Cost {
 }
 
 /// A run is `None` if the server lacks the feature.
-pub type Feature = Row<Option<Cost>>;
+type Feature = Row<Option<Cost>>;
 
 fn figure(of: fn(Cost) -> f64) -> impl Fn(&Option<Cost>) -> f64 + Copy {
     move |run| run.map_or(f64::NAN, of)
@@ -35,29 +32,30 @@ fn line(row: &Feature) -> Vec<String> {
     .concat()
 }
 
-pub fn table(report: &Report) -> Table {
+pub fn view(rows: &[Feature]) -> View {
+    // The rows have run in the order of their stores.
+    let (mut sorted, ids) = (Vec::from_iter(rows), super::ids());
+    sorted.sort_by_key(|row| ids.iter().position(|id| *id == row.id));
     let head = [
         vec!["feature".into()],
-        report.compared_heads(" ms", "CPU"),
-        report.compared_heads(" ×10 ms", "CPU ×10"),
-        report.heads(" growth"),
+        rows[0].compared_heads(" ms", "CPU"),
+        rows[0].compared_heads(" ×10 ms", "CPU ×10"),
+        rows[0].heads(" growth"),
         vec!["generator ×10 ms".into()],
     ];
-    Table {
-        title: "CPU of each feature".into(),
-        explanation: "CPU time of one member, plus that of the command if there is one, at the usual size and at \
-            ten times that size (×10). Rows of small calls then make ten times as many calls, so a growth of 10 \
-            is linear. A cell is empty if etcd lacks the feature. For v2, etcd has the version 3.4.",
-        head: head.concat(),
-        rows: report.features.iter().map(line).collect(),
-        is_numeric: true,
-        failures: report.features.iter().flat_map(Row::failures).collect(),
-    }
+    let table = Table::new(
+        "CPU of each feature",
+        "CPU time of one member, plus that of the command if there is one, at the usual size and at ten times that \
+         size (×10). Rows of small calls then make ten times as many calls, so a growth of 10 is linear. A cell is \
+         empty if etcd lacks the feature. For v2, etcd has the version 3.4.",
+        head.concat(),
+        sorted.iter().map(|row| line(row)).collect(),
+    );
+    View { losses: sorted.into_iter().flat_map(losses).collect(), ..View::of(table.with_failures(rows)) }
 }
 
-/// The lines for the table of losses.
-pub fn losses(row: &Feature) -> impl Iterator<Item = Vec<String>> + use<> {
-    let loss = |name, of: fn(Cost) -> f64| manual::loss(row, name, figure(of), Better::Less);
+fn losses(row: &Feature) -> impl Iterator<Item = Vec<String>> + use<> {
+    let loss = |name, of: fn(Cost) -> f64| row.loss(name, figure(of), Better::Less);
     [loss("CPU, ms", |cost| cost.usual.ms), loss("CPU at ten times the size, ms", |cost| cost.tenfold.ms)]
         .into_iter()
         .flatten()
@@ -66,17 +64,11 @@ pub fn losses(row: &Feature) -> impl Iterator<Item = Vec<String>> + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::{Outcome, QUORATE};
 
     fn row(etcd: Option<[f64; 2]>, ours: [f64; 2]) -> Feature {
         let cpu = |ms| Cpu { ms, generator_ms: 1.0 };
-        let outcome = |server: &str, times: Option<[f64; 2]>| Outcome {
-            server: server.into(),
-            runs: vec![times.map(|[usual, tenfold]| Cost { usual: cpu(usual), tenfold: cpu(tenfold) })],
-            failure: None,
-        };
-        let outcomes = vec![outcome("etcd", etcd), outcome(QUORATE, Some(ours))];
-        Row { id: "grpc-count".into(), name: "count".into(), members: 1, outcomes }
+        let cost = |[usual, tenfold]: [f64; 2]| Cost { usual: cpu(usual), tenfold: cpu(tenfold) };
+        Row::example("count", [etcd.map(cost)], [Some(cost(ours))])
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! The members of one case. As in a cluster of kubeadm, clients and members use TLS and present certificates.
 
-use crate::{Contestant, Limited, Options};
+use crate::{
+    Options,
+    servers::{Contestant, Limited},
+};
 use futures::future::try_join_all;
 use harness::{
     authority::Authority,
@@ -12,8 +15,6 @@ use harness::{
 
 /// Larger than any case, so that only the disk limits a server.
 const QUOTA: [&str; 2] = ["--quota-backend-bytes", "274877906944"];
-/// A smoke run starts many single members, and etcd would wait for its election each time.
-const QUICK_ELECTION: [&str; 4] = ["--heartbeat-interval", "10", "--election-timeout", "100"];
 
 /// Each member also has a listener without TLS, for the few requests that are not measured.
 pub struct Members {
@@ -26,8 +27,7 @@ pub struct Members {
 
 impl Members {
     pub async fn start(options: &Options, contestant: &Contestant, size: usize) -> Result<Self> {
-        let election: &[&str] = if options.smoke && size == 1 { &QUICK_ELECTION } else { &[] };
-        let mut cluster = contestant.prepare(size, &[&QUOTA, election, &["--client-cert-auth"]].concat())?;
+        let mut cluster = contestant.prepare(size, &[&QUOTA[..], &["--client-cert-auth"]].concat())?;
         let authority = Authority::new()?;
         require_peer_certificates(&mut cluster, &authority)?;
         let server = authority.issue("server")?;

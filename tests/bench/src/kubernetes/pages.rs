@@ -6,9 +6,9 @@ use super::{
     objects::{Choice, Kind, NAMESPACES},
 };
 use crate::{
-    Contestant, Session,
     report::{Better, Measure},
-    settle,
+    servers::{Contestant, settle},
+    session::Session,
 };
 use harness::{load::connection::RANGE, prelude::*, statistics::median};
 use prost::Message as _;
@@ -84,7 +84,7 @@ pub async fn measure(
         measures.extend([
             measure("a page at the newest revision, ms", newest_ms),
             measure("a page at the older revision, ms", older_ms),
-            Measure { better: Better::Neither, ..measure("older / newest", older_ms / newest_ms) },
+            measure("older / newest", older_ms / newest_ms).with(Better::Neither),
         ]);
     }
     Ok(measures)

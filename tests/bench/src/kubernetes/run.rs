@@ -7,12 +7,10 @@ use super::{
     watchers::Watchers,
 };
 use crate::{
-    Contestant, Session, cpu,
     disk::{Disk, listed_bytes},
-    footprint::mib,
-    own_cpu,
-    report::{self, Better, Measure, number},
-    settle, start_after_kill,
+    report::{Better, Measure, number},
+    servers::{Contestant, cpu, mib, own_cpu, settle, start_after_kill},
+    session::Session,
 };
 use harness::{prelude::*, process::memory_bytes, statistics::Latencies};
 use std::cell::{Cell, RefCell};
@@ -42,7 +40,7 @@ pub async fn measure(
     size: usize,
     plan: &Plan,
 ) -> Result<Vec<Measure>> {
-    let disk = Disk::open()?;
+    let disk = Disk::open(session.options.smoke)?;
     ensure_room(&disk, contestant, size, plan)?;
     crate::disk::wait_until_quiet(session).await?;
     let mut members = Members::start(session.options, contestant, size).await?;
@@ -73,7 +71,7 @@ pub async fn measure(
     drop(run);
 
     let cluster = &mut members.limited.cluster;
-    measures.push(Measure::new(report::START, start_after_kill(cluster).await?.as_secs_f64()));
+    measures.push(Measure::new(super::START, start_after_kill(cluster).await?.as_secs_f64()));
     let pods = &plan.kinds[0];
     let count = RangeRequest { count_only: true, ..pods.page(pods.prefix().into(), 0) };
     let found = cluster.range(count).await?.count;
@@ -244,13 +242,13 @@ impl Run<'_> {
             Pace::Clients(..) => None,
         };
         let per_write_us = |time: Duration| time.as_secs_f64() * 1e6 / writes;
-        let figure = |better| move |name, value| Some(Measure { better, ..Measure::new(name, value) });
+        let figure = |better| move |name, value| Some(Measure::new(name, value).with(better));
         let (gain, cost, context) = (figure(Better::More), figure(Better::Less), figure(Better::Neither));
         let measures = [
             share.and_then(|share| gain("share of the load that was served, %", share)),
-            gain(report::WRITE_RATE, rate),
+            gain(super::WRITE_RATE, rate),
             cost("failed requests", f64::from(self.failed.get())),
-            cost(report::WRITE_CPU, per_write_us(server)),
+            cost(super::WRITE_CPU, per_write_us(server)),
             context("generator CPU for a write, µs", per_write_us(own)),
             context("cores that the servers used", server.as_secs_f64() / whole_s),
             context("cores that the generator used", own.as_secs_f64() / whole_s),
@@ -258,13 +256,13 @@ impl Run<'_> {
             device.and_then(|bytes| {
                 cost("bytes that the device wrote for a write, kB", bytes as f64 / 1e3 / writes)
             }),
-            cost(report::END_DISK, end.disk_mib),
+            cost(super::END_DISK, end.disk_mib),
             context("disk at the end that du shows, MiB", mib(listed)),
             cost("disk at its peak, MiB", peak.disk_mib),
-            cost(report::END_MEMORY, end.memory_mib),
+            cost(super::END_MEMORY, end.memory_mib),
             cost("anonymous memory at its peak, MiB", peak.memory_mib),
             cost("p99, ms", latencies.percentile_ms(99.0)),
-            cost(report::LONGEST_REQUEST, latencies.percentile_ms(100.0)),
+            cost(super::LONGEST_REQUEST, latencies.percentile_ms(100.0)),
             cost("watchers behind the last write, s", lag.as_secs_f64()),
             list.and_then(|time| cost("list of all pods in pages, s", time.as_secs_f64())),
         ];

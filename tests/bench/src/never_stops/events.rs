@@ -6,7 +6,6 @@ use harness::{
     load::{
         Until,
         connection::{self, Connection, fields},
-        value,
     },
     prelude::*,
     process::memory_bytes,
@@ -27,7 +26,6 @@ const LONG_HOLDS: u32 = 2;
 const STALLED_WINDOW: u32 = 65_535;
 /// The keys of leases are counted in only one of these folders, because counting all would delay writes.
 const LEASE_FOLDERS: usize = 100;
-const FLOOD_VALUE_BYTES: usize = 1_000_000;
 const REJECTED_PAUSE: Duration = Duration::from_millis(100);
 
 /// The content of the store before an event, below `k/`.
@@ -35,8 +33,6 @@ const REJECTED_PAUSE: Duration = Duration::from_millis(100);
 pub enum Store {
     ManyKeys,
     LargeValues,
-    /// The same values, in members with little memory.
-    LittleMemory,
     /// Leases that are about to expire, with one key each.
     Leases,
 }
@@ -60,10 +56,6 @@ const fn event(id: &'static str, name: &'static str, repeats: usize, run: Run) -
     Event { id, name, store: Store::ManyKeys, repeats, run }
 }
 
-const fn in_little_memory(id: &'static str, name: &'static str, run: Run) -> Event {
-    Event { store: Store::LittleMemory, ..event(id, name, 1, run) }
-}
-
 /// Turns an async function into a [`Run`].
 macro_rules! run {
     ($function:ident $(, $argument:expr)?) => {
@@ -72,7 +64,7 @@ macro_rules! run {
 }
 
 /// The watcher needs the history, so it precedes the compaction. The delete is last on its store.
-pub static EVENTS: [Event; 18] = [
+pub static EVENTS: [Event; 14] = [
     event("quiet", "nothing else", 1, run!(quiet)),
     event("watcher-behind", "a watcher 500,000 revisions behind", 1, run!(watcher_behind)),
     event("watcher-stalled", "200 stalled watch streams", 1, run!(stalled_watchers)),
@@ -90,10 +82,6 @@ pub static EVENTS: [Event; 18] = [
         store: Store::LargeValues,
         ..event("readers", "50 clients read ranges of 1 GiB", 1, run!(readers))
     },
-    in_little_memory("little-quiet", "512 MB: nothing else", run!(quiet)),
-    in_little_memory("little-readers", "512 MB: 50 clients read ranges of 1 GiB", run!(readers)),
-    in_little_memory("little-stalled", "512 MB: 50 clients stop reading such ranges", run!(stalled_readers)),
-    in_little_memory("little-flood", "512 MB: 50 clients put values of 1 MB", run!(flood)),
 ];
 
 async fn leader(cluster: &Cluster) -> Result<&Client> {
@@ -302,39 +290,4 @@ async fn readers(cluster: &Cluster, sizes: Sizes) -> Note {
     }
     let mib = connections.iter().map(Connection::received_bytes).sum::<u64>() >> 20;
     Ok(format!("{mib} MiB read, {} ranges rejected", rejected.get()))
-}
-
-/// Each client requests the whole store, and reads no more of the response than its first window.
-async fn stalled_readers(cluster: &Cluster, sizes: Sizes) -> Note {
-    let open = async |member: &Member| {
-        let mut call = tonic::client::Grpc::new(member.client.with_window(STALLED_WINDOW).channel());
-        call.ready().await?;
-        let request = tonic::Request::new(message::range("k/", "k0"));
-        let path = tonic::codegen::http::uri::PathAndQuery::from_static(connection::RANGE);
-        let codec = tonic_prost::ProstCodec::<RangeRequest, ()>::default();
-        // A rejected client has nothing to read.
-        anyhow::Ok(call.server_streaming(request, path, codec).await.ok())
-    };
-    let members = cluster.members.iter().cycle().take(sizes.readers);
-    let (responses, ()) = tokio::join!(try_join_all(members.map(open)), sleep(sizes.hold));
-    Ok(format!("{} responses were begun", responses?.iter().flatten().count()))
-}
-
-async fn flood(cluster: &Cluster, sizes: Sizes) -> Note {
-    let connections = Connection::open_many(&cluster.addresses(), sizes.readers).await?;
-    let (rejected, start) = (Cell::new(0), Instant::now());
-    let write = async |client: usize, number| {
-        let put = PutRequest {
-            value: value(number, FLOOD_VALUE_BYTES),
-            ..message::put(&format!("flood/{client}"), "")
-        };
-        if connections[client].discard(connection::PUT, &put).await.is_err() {
-            rejected.set(rejected.get() + 1);
-            sleep(REJECTED_PAUSE).await;
-        }
-        Ok(())
-    };
-    let written = load::run(sizes.readers, Until::Elapsed(sizes.hold), write).await?.count() - rejected.get();
-    let rate = written as f64 / start.elapsed().as_secs_f64();
-    Ok(format!("{rate:.0} MB/s written, {} puts rejected", rejected.get()))
 }
