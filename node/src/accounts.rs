@@ -1,6 +1,6 @@
 //! A file with users, roles and quotas, for `quorate auth apply` and `--users-file`. docs/guides/users.md has its format.
 
-use crate::{client::requests::prefix_end, quota::Limits};
+use crate::{client::requests::prefix_end, password, quota::Limits};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use quorate_config::text_file::{self, TEXT_BYTES_MAX};
 use quorate_web::proto::{
@@ -77,11 +77,8 @@ impl Accounts {
             let Some(file) = &user.password_file else { continue };
             let text = text_file::read(file.as_ref(), TEXT_BYTES_MAX)
                 .with_context(|| format!("cannot read {file}"))?;
-            // As with `user add < FILE`, the end of the line is no part of the password.
-            let (line, rest) = text.split_once(['\n', '\r']).unwrap_or((&text, ""));
-            ensure!(rest.trim().is_empty(), "{file} has several lines: keep only the password of {name}");
-            line.clone_into(&mut user.password);
-            ensure!(!user.password.is_empty(), "{file} is empty: write the password of {name} into it");
+            user.password = password::from_text(&text)
+                .with_context(|| format!("cannot use {file} as the password of {name}"))?;
             ensure!(
                 user.password.len() <= PASSWORD_BYTES_MAX,
                 "the password in {file} has more than {PASSWORD_BYTES_MAX} bytes: shorten it"

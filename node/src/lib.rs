@@ -14,6 +14,7 @@ pub mod clock;
 pub mod import;
 pub mod limits;
 pub mod net;
+pub mod password;
 pub mod quota;
 pub mod startup;
 pub mod storage;

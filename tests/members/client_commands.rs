@@ -4,6 +4,7 @@
 mod etcdctl;
 mod lock;
 mod message;
+mod password;
 mod queue;
 mod service;
 mod shell;

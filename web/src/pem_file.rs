@@ -15,10 +15,10 @@ pub struct PemFile {
 }
 
 impl PemFile {
-    /// Reads UTF-8, or the encoding that a byte order mark names.
+    /// Takes UTF-8. Other bytes may stand in the text around the sections.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Self {
-        let (text, ..) = encoding_rs::UTF_8.decode(bytes);
+        let text = String::from_utf8_lossy(bytes);
         // The library gets each section alone, because it would join one that is cut off with the next.
         let lines: Vec<&str> =
             text.split(['\r', '\n']).map(str::trim_end).filter(|line| !line.is_empty()).collect();
@@ -71,15 +71,14 @@ mod tests {
 
     #[test]
     fn sections_are_read_as_editors_save_them() {
-        let wide: Vec<u8> = format!("\u{feff}{ONE}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let latin = [b"friendlyName: J\xfcrgen\n", ONE.as_bytes()].concat();
         let texts = [
-            format!("\u{feff}{ONE}"),
             format!("Bag Attributes\n{ONE}# the end"),
             ONE.replace('\n', " \r\n"),
             ONE.replace('\n', "\n\n"),
             ONE.trim().to_owned(),
         ];
-        for bytes in texts.map(String::into_bytes).into_iter().chain([wide]) {
+        for bytes in texts.map(String::into_bytes).into_iter().chain([latin]) {
             let file = PemFile::new(&bytes);
             assert_eq!(
                 (file.labelled(&["A"]).collect(), file.skipped),

@@ -45,6 +45,14 @@ pub struct TokenSettings {
     pub public: Option<PathBuf>,
 }
 
+impl TokenSettings {
+    /// Whether `private` has the raw bytes of a shared secret for HMAC, instead of a key in PEM format.
+    #[must_use]
+    pub fn uses_secret(&self) -> bool {
+        self.method.to_string().starts_with("HS")
+    }
+}
+
 /// Parses the token type, followed by options as `name=value`. Unknown options cause a warning.
 fn auth_token(text: &str) -> Result<AuthToken, ValueError> {
     let wrong =

@@ -1,4 +1,4 @@
-//! Reads the text files that people write.
+//! Reads the text that people write, from files and from standard input.
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use std::{
@@ -10,7 +10,7 @@ use std::{
 /// The limit for files with settings, users or reports.
 pub const TEXT_BYTES_MAX: u64 = 1 << 20;
 
-/// Reads UTF-8, or UTF-16 with a byte order mark. The mark is no part of the text.
+/// Reads a file with [`decode`].
 ///
 /// # Errors
 /// The file cannot be read, is no such text, or is longer than `bytes_max`. The error has no part of the content.
@@ -20,9 +20,26 @@ pub fn read(path: &Path, bytes_max: u64) -> io::Result<String> {
         let reason = format!("the file is longer than {bytes_max} bytes");
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, reason));
     }
-    let decoder = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(bytes.as_slice());
-    io::read_to_string(decoder)
-        .map_err(|error| io::Error::new(error.kind(), "the file has another encoding: save it as UTF-8"))
+    decode(&bytes)
+}
+
+/// Accepts UTF-8, or UTF-16 with a byte order mark. The mark is no part of the text.
+///
+/// # Errors
+/// The bytes are no such text. The error has no part of them.
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    String::from_utf8(to_utf8(bytes)).map_err(|_| {
+        io::Error::new(io::ErrorKind::InvalidData, "the text has another encoding: save it as UTF-8")
+    })
+}
+
+/// As [`decode`], but leaves bytes that are no such text as they are. That suits a file that may also be binary.
+#[must_use]
+pub fn to_utf8(bytes: &[u8]) -> Vec<u8> {
+    let mut decoder = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(bytes);
+    let mut text = Vec::new();
+    decoder.read_to_end(&mut text).expect("reading from memory cannot fail");
+    text
 }
 
 #[cfg(test)]
@@ -42,6 +59,7 @@ mod tests {
             assert_eq!(text_of(bytes).as_deref(), Ok("aä"), "{bytes:?}");
         }
         assert!(text_of(b"a\xe4").unwrap_err().contains("save it as UTF-8"));
+        assert_eq!(to_utf8(b"\x30\x82\xff\xfe"), b"\x30\x82\xff\xfe");
     }
 
     #[test]

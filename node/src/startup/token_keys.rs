@@ -1,7 +1,7 @@
 //! The keys for JSON web tokens (`--auth-token=jwt`). Changed files are loaded while the member runs.
 
 use crate::net::tls::files;
-use quorate_config::TokenSettings;
+use quorate_config::{TokenSettings, text_file};
 use quorate_web::{JsonTokens, ServerContext};
 use std::{path::PathBuf, time::Duration};
 use tokio::time::sleep;
@@ -28,7 +28,9 @@ fn read(settings: &TokenSettings) -> KeyFiles {
         Some(path) => match files::read(path) {
             // Another process may be writing the file.
             Ok(bytes) if bytes.is_empty() => Err(TokenKeyError::Empty(path.clone())),
-            read => read.map_err(|error| TokenKeyError::Unreadable(path.clone(), error.to_string())),
+            Ok(secret) if settings.uses_secret() => Ok(secret),
+            Ok(pem) => Ok(text_file::to_utf8(&pem)),
+            Err(error) => Err(TokenKeyError::Unreadable(path.clone(), error.to_string())),
         },
         None => Ok(Vec::new()),
     };

@@ -122,11 +122,16 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 }
 
 impl Connection {
-    /// Asks for the password of `--user` if none is given.
-    pub fn ask_password(&mut self) -> Result<()> {
+    /// Whether `--user` is given without a password.
+    pub fn lacks_password(&self) -> bool {
         let has_secret =
             self.user.contains(':') || !self.password.is_empty() || self.auth_jwt_token.is_some();
-        if !self.user.is_empty() && !has_secret {
+        !self.user.is_empty() && !has_secret
+    }
+
+    /// Asks for the password of `--user` if none is given.
+    pub fn ask_password(&mut self) -> Result<()> {
+        if self.lacks_password() {
             self.password = password::ask("Password: ")?;
         }
         Ok(())

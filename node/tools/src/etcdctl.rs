@@ -108,7 +108,7 @@ async fn perform(mut connection: Connection, page: &mut Page, mut command: Comma
             return Ok(print_line(format_args!("{}\nQuorate version: {own}", version("etcdctl")))?);
         }
         // As in etcdctl, the new password comes before the password of the login.
-        Command::User(request) => request.read_password()?,
+        Command::User(request) => request.read_password(connection.lacks_password())?,
         _ => {}
     }
     connection.ask_password()?;

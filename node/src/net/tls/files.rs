@@ -1,7 +1,7 @@
 //! Reads the files with certificates, keys and revocation lists.
 
 use super::error::{TlsError, in_file};
-use quorate_config::tls::KeyPair;
+use quorate_config::{text_file, tls::KeyPair};
 use quorate_web::pem_file::PemFile;
 use std::{
     collections::BTreeMap,
@@ -22,7 +22,7 @@ pub(super) struct Files(BTreeMap<PathBuf, Vec<u8>>);
 impl Files {
     pub(super) fn read<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Result<Self, TlsError> {
         let read = |path: &PathBuf| match read(path) {
-            Ok(bytes) => Ok((path.clone(), bytes)),
+            Ok(bytes) => Ok((path.clone(), text_file::to_utf8(&bytes))),
             Err(error) => Err(TlsError::Read(path.clone(), error)),
         };
         paths.map(read).collect::<Result<_, _>>().map(Self)
@@ -91,4 +91,19 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::other(format!("the file is longer than {FILE_BYTES_MAX} bytes")));
     }
     Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pem_file_may_have_a_byte_order_mark() {
+        let text = "\u{feff}-----BEGIN CERTIFICATE-----\r\nAQID\r\n-----END CERTIFICATE-----\r\n";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(chain(&file.path().to_owned()).unwrap(), [CertificateDer::from(vec![1, 2, 3])]);
+        }
+    }
 }

@@ -70,7 +70,7 @@ pub struct Grant {
 pub struct Login {
     /// Name of the user
     name: String,
-    /// With `false`, the password is the first word of standard input
+    /// With `false`, standard input has the password in its only line
     #[arg(long, value_name = "BOOLEAN", default_value_t = true, value_parser = boolean)]
     #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     interactive: bool,
@@ -79,12 +79,11 @@ pub struct Login {
 }
 
 impl Login {
-    fn ask(&self) -> Result<String> {
+    fn ask(&self, is_followed: bool) -> Result<String> {
         if !self.interactive {
-            return Ok(password::read()?.split_whitespace().next().unwrap_or_default().to_owned());
+            return password::read(is_followed);
         }
         let first = password::ask(&format!("Password of {}: ", self.name))?;
-        ensure!(!first.is_empty(), Failure::new(BAD_ARGUMENTS, "the password must not be empty"));
         let second = password::ask(&format!("Type password of {} again for confirmation: ", self.name))?;
         ensure!(first == second, Failure::new(BAD_ARGUMENTS, "the two passwords differ; try again"));
         Ok(first)
@@ -92,8 +91,8 @@ impl Login {
 }
 
 impl Request {
-    /// Must be called before [`run`].
-    pub fn read_password(&mut self) -> Result<()> {
+    /// Must be called before [`run`]. `is_followed`: the password of the login comes next on standard input.
+    pub fn read_password(&mut self, is_followed: bool) -> Result<()> {
         match self {
             Self::Add { login, no_password: false, new_user_password } => {
                 let argument = login.name.clone();
@@ -104,13 +103,18 @@ impl Request {
                             !name.is_empty(),
                             Failure::new(BAD_ARGUMENTS, "the user name must not be empty")
                         );
+                        // The password probably comes from an unset variable, and anybody could log in.
+                        let empty = format!(
+                            "the password after \"{name}:\" is empty: give one, or use `{name} --no-password`"
+                        );
+                        ensure!(!given.is_empty(), Failure::new(BAD_ARGUMENTS, empty));
                         login.name = name.to_owned();
                         login.password = given.to_owned();
                     }
-                    (None, None) => login.password = login.ask()?,
+                    (None, None) => login.password = login.ask(is_followed)?,
                 }
             }
-            Self::Passwd(login) => login.password = login.ask()?,
+            Self::Passwd(login) => login.password = login.ask(is_followed)?,
             _ => {}
         }
         Ok(())
