@@ -1,14 +1,20 @@
 //! A file with users, roles and quotas, for `quorate auth apply` and `--users-file`. docs/guides/users.md has its format.
 
+mod document;
+
 use crate::{client::requests::prefix_end, password, quota::Limits};
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
+use document::{Document, Field};
 use quorate_config::text_file::{self, TEXT_BYTES_MAX};
+use quorate_core::kv::auth::ROOT;
 use quorate_web::proto::{
     authpb::{Permission, permission::Type},
     quoratepb::Quota,
 };
-use serde::Deserialize;
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 /// bcrypt would ignore further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -25,26 +31,12 @@ pub struct Accounts {
 }
 
 /// A user in the file.
-#[derive(Deserialize, Default)]
-#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 #[expect(missing_debug_implementations, reason = "holds a password")]
 pub struct User {
-    password_file: Option<String>,
     /// The names of its roles.
-    pub roles: Vec<String>,
-    /// Empty for a user that logs in with a certificate.
-    #[serde(skip)]
-    pub password: String,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(deny_unknown_fields, default)]
-struct Text {
-    users: BTreeMap<String, User>,
-    /// For each role, the access by prefix.
-    roles: BTreeMap<String, BTreeMap<String, String>>,
-    /// By prefix.
-    quotas: BTreeMap<String, Limits>,
+    pub roles: BTreeSet<String>,
+    /// `None` for a user that logs in with a certificate.
+    pub password: Option<String>,
 }
 
 impl Accounts {
@@ -53,42 +45,73 @@ impl Accounts {
     /// # Errors
     /// The first mistake, with the name of the user or the role.
     pub fn read(file: &Path) -> Result<Self> {
-        let text = text_file::read(file, TEXT_BYTES_MAX)?;
-        // This skips empty documents, such as the one after a closing `---`.
-        let mut documents: Vec<Text> =
-            serde_saphyr::from_multiple(&text).map_err(|error| anyhow!("{error}"))?;
-        let text = documents.pop().unwrap_or_default();
-        ensure!(documents.is_empty(), "the file has several YAML documents: remove the `---` between them");
-        let mut users = text.users;
-        let mut roles = BTreeMap::from([("root".to_owned(), Vec::new())]);
-        for (role, prefixes) in text.roles {
-            roles.insert(role, prefixes.into_iter().map(permission).collect::<Result<Vec<_>>>()?);
+        let document = Document::parse(&text_file::read(file, TEXT_BYTES_MAX)?)?;
+        let mut roles = BTreeMap::from([(ROOT.to_owned(), Vec::new())]);
+        for (name, prefixes) in document.roles {
+            let permissions = role(&name, prefixes).with_context(|| format!("role {name}"))?;
+            roles.insert(name, permissions);
         }
-        let is_root = users.get("root").is_some_and(|user| user.roles.iter().any(|role| role == "root"));
+        let mut users = BTreeMap::new();
+        for (name, written) in document.users {
+            let user = user(written).with_context(|| format!("user {name}"))?;
+            if let Some(role) = user.roles.iter().find(|role| !roles.contains_key(*role)) {
+                bail!("user {name} has the unknown role {role}: add it to `roles`");
+            }
+            users.insert(name, user);
+        }
+        let is_root = users.get(ROOT).is_some_and(|user| user.roles.contains(ROOT));
         ensure!(is_root, "`users` needs the user root with the role root");
         ensure!(!users.contains_key("") && !roles.contains_key(""), "a user or a role has an empty name");
-        for (name, user) in &mut users {
-            for role in &user.roles {
-                ensure!(
-                    roles.contains_key(role),
-                    "user {name} has the unknown role {role}: add it to `roles`"
-                );
-            }
-            let Some(file) = &user.password_file else { continue };
-            let text = text_file::read(file.as_ref(), TEXT_BYTES_MAX)
-                .with_context(|| format!("cannot read {file}"))?;
-            user.password = password::from_text(&text)
-                .with_context(|| format!("cannot use {file} as the password of {name}"))?;
-            ensure!(
-                user.password.len() <= PASSWORD_BYTES_MAX,
-                "the password in {file} has more than {PASSWORD_BYTES_MAX} bytes: shorten it"
-            );
-        }
-        let quota = |(prefix, limits): (&String, &Limits)| {
-            limits.of_prefix(prefix.as_bytes()).with_context(|| format!("the quota of {prefix:?}"))
-        };
-        Ok(Self { users, roles, quotas: text.quotas.iter().map(quota).collect::<Result<_>>()? })
+        let quotas = document.quotas.into_iter().map(|(prefix, limits)| {
+            quota(&prefix, limits).with_context(|| format!("the quota of {prefix:?}"))
+        });
+        Ok(Self { users, roles, quotas: quotas.collect::<Result<_>>()? })
     }
+
+    /// Whether the users with the role root can log in only with a client certificate.
+    #[must_use]
+    pub fn roots_need_certificates(&self) -> bool {
+        self.users.values().all(|user| user.password.is_none() || !user.roles.contains(ROOT))
+    }
+}
+
+fn user(written: Option<document::User>) -> Result<User> {
+    let written =
+        written.context("it has no value: give it `roles`, and a `password-file` if it needs one")?;
+    let roles = match written.roles {
+        Field::Missing => BTreeSet::new(),
+        Field::Empty => bail!("`roles` has no value: list the roles, or write `roles: []` to revoke all"),
+        Field::Given(roles) => roles.into_iter().collect(),
+    };
+    let next_step = "give the path, or leave it out for a user that logs in with a certificate";
+    let file = written.password_file.text("password-file", next_step)?;
+    Ok(User { roles, password: file.as_deref().map(read_password).transpose()? })
+}
+
+fn read_password(file: &str) -> Result<String> {
+    let text =
+        text_file::read(file.as_ref(), TEXT_BYTES_MAX).with_context(|| format!("cannot read {file}"))?;
+    let password =
+        password::from_text(&text).with_context(|| format!("cannot use the password file {file}"))?;
+    ensure!(
+        password.len() <= PASSWORD_BYTES_MAX,
+        "the password in {file} has more than {PASSWORD_BYTES_MAX} bytes: shorten it"
+    );
+    Ok(password)
+}
+
+fn role(name: &str, prefixes: Option<BTreeMap<String, String>>) -> Result<Vec<Permission>> {
+    let prefixes = prefixes.context("it has no value: list its prefixes, or write `{}` for no permission")?;
+    let permissions = prefixes.into_iter().map(permission).collect::<Result<Vec<_>>>()?;
+    if name != ROOT {
+        return Ok(permissions);
+    }
+    let everything = permission((String::new(), "readwrite".into()))?;
+    ensure!(
+        permissions.is_empty() || permissions.contains(&everything),
+        "it may always read and write all keys: give these permissions to a role of another name"
+    );
+    Ok(Vec::new())
 }
 
 fn permission((prefix, access): (String, String)) -> Result<Permission> {
@@ -98,4 +121,23 @@ fn permission((prefix, access): (String, String)) -> Result<Permission> {
     let range_end = prefix_end(prefix.as_bytes()).into();
     let key = if prefix.is_empty() { vec![0] } else { prefix.into_bytes() };
     Ok(Permission { perm_type: parsed.into(), key: key.into(), range_end })
+}
+
+fn quota(prefix: &str, written: Option<document::Limits>) -> Result<Quota> {
+    const NEXT_STEP: &str = "give the limit, or leave it out for no such limit";
+    let document::Limits { bytes, keys, written } =
+        written.context("it has no value: give its limits, or write `{}` to remove the quota")?;
+    // YAML allows underscores in a number.
+    let count = |text: String| {
+        let number = text.replace('_', "").trim().parse::<u64>().ok();
+        number.with_context(|| {
+            format!("invalid number of keys {text:?}: expected a whole number such as 10000")
+        })
+    };
+    let limits = Limits {
+        bytes: bytes.text("bytes", NEXT_STEP)?,
+        keys: keys.text("keys", NEXT_STEP)?.map(count).transpose()?,
+        written: written.text("written", NEXT_STEP)?,
+    };
+    limits.of_prefix(prefix.as_bytes())
 }

@@ -4,11 +4,9 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use quorate_config::{flags::parse_duration, parse_size};
 use quorate_core::{command::SizeLimit, kv::quota::PERIOD_MAX_S};
 use quorate_web::proto::quoratepb::Quota;
-use serde::Deserialize;
 
 /// A limit that is missing does not apply.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[derive(Debug, Default)]
 pub struct Limits {
     /// Such as `100MiB`.
     pub bytes: Option<String>,
@@ -57,20 +55,20 @@ impl Limits {
 mod tests {
     use super::*;
 
-    fn parse(yaml: &str) -> Result<Quota> {
-        serde_saphyr::from_str::<Limits>(yaml).map_err(|error| anyhow!("{error}"))?.of_prefix(b"a/")
+    fn parse(bytes: &str, written: &str) -> Result<Quota> {
+        Limits { bytes: Some(bytes.into()), keys: Some(0), written: Some(written.into()) }.of_prefix(b"a/")
     }
 
     #[test]
     fn sizes_may_have_units_and_a_rate_needs_a_period() {
-        let quota = parse("{bytes: 4096, keys: 0, written: 2MiB/1m30s}").unwrap();
+        let quota = parse("4096", "2MiB/1m30s").unwrap();
         assert_eq!((quota.max_bytes, quota.max_keys), (Some(4_096), Some(0)));
         assert_eq!((quota.max_written_bytes, quota.period_seconds), (Some(2 << 20), 90));
-        for wrong in
-            ["bytes: -1", "bytes: 1.5GiB", "keys: many", "size: 1", "written: 1MiB", "written: 1MiB/25h"]
-        {
-            assert!(parse(wrong).is_err(), "{wrong}");
+        for wrong in ["-1", "1.5GiB"] {
+            assert!(parse(wrong, "1/1s").is_err(), "{wrong}");
         }
-        assert!(parse("written: 1/0").is_err() && parse("written: 1/1500ms").is_err());
+        for wrong in ["1MiB", "1MiB/25h", "1/0", "1/1500ms"] {
+            assert!(parse("1", wrong).is_err(), "{wrong}");
+        }
     }
 }

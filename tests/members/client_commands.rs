@@ -1,6 +1,7 @@
 //! The client commands (`quorate lock` and others), mostly while the leader is killed. They also play a part
 //! of the scenarios for the v3 API: see the table in `slow/scenarios.rs`.
 
+mod auth_apply;
 mod etcdctl;
 mod lock;
 mod message;
@@ -61,43 +62,6 @@ async fn the_file_of_a_load_balancer_lists_exactly_the_live_instances() -> Resul
     second.stop().await?;
     loads(&["127.0.0.1:1 down"]).await?;
     watcher.stop().await.map(drop)
-}
-
-#[tokio::test]
-async fn auth_apply_writes_only_the_differences() -> Result<()> {
-    let cluster = Cluster::start(Server::Quorate, 1, &["--bcrypt-cost=4"]).await?;
-    let shell = Shell::new(&cluster);
-    let write = |name: &str, text: &str| std::fs::write(cluster.folder().join(name), text);
-    let start = |line: &str| shell.spawn(&format!("{line} --command-timeout 2m"));
-    let apply = |roles: &str, web: &str| -> Result<Process> {
-        let users = format!(
-            "root: {{password-file: root, roles: [root]}}, ann: {{password-file: ann, roles: [{roles}]}}"
-        );
-        write("users.yaml", &format!("users: {{{users}}}\nroles: {{web: {{{web}}}, all: {{'': write}}}}"))?;
-        start("auth apply users.yaml --user root:secret")
-    };
-    write("root", "secret\nother\n")?;
-    write("ann", "old")?;
-    apply("web", "")?.wait_failure(&["several lines"]).await?;
-    write("root", "secret\n")?;
-    apply("wbe", "")?.wait_failure(&["users.yaml", "unknown role wbe"]).await?;
-    assert_eq!(start("role list")?.wait_success().await?, "");
-
-    let mut statuses = Vec::new();
-    for _ in 0..2 {
-        apply("web, all", "a/: write, b/: write")?.wait_success().await?;
-        statuses.push(start("auth status --user root:secret")?.wait_success().await?);
-    }
-    assert_eq!(statuses[0], statuses[1], "the revision of users stays");
-    start("put other 1 --user ann:old")?.wait_success().await?;
-
-    write("ann", "new")?;
-    apply("web", "a/: read")?.wait_success().await?;
-    start("get a/1 --user ann:new")?.wait_success().await?;
-    for key in ["a/1", "b/1", "other"] {
-        start(&format!("put {key} 1 --user ann:new"))?.wait_failure(&["permission denied"]).await?;
-    }
-    Ok(())
 }
 
 #[tokio::test]

@@ -59,3 +59,17 @@ async fn the_file_replaces_the_rights_that_strangers_have_given_to_its_users() -
     assert_rejected(denied, Code::PermissionDenied, "etcdserver: permission denied");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_member_refuses_a_file_with_which_root_could_not_log_in() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &[FAST_LOGINS])?;
+    let file = cluster.path("users.yaml");
+    fs::write(&file, "users: {root: {roles: [root]}}")?;
+    cluster.members[0].set("--users-file", &file);
+    cluster.members[0].start_failing(&["nobody could manage", "password-file"]).await?;
+    write_file(&cluster)?;
+    fs::write(cluster.path("password"), "secret")?;
+    cluster.start_all().await?;
+    cluster.login("root", "secret").await?;
+    Ok(())
+}

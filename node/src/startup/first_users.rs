@@ -5,8 +5,10 @@ use crate::{
     accounts::{Accounts, User},
     actors::MemberHandle,
     random,
+    url::Url,
 };
 use anyhow::{Context as _, Result, anyhow, ensure};
+use quorate_config::Config;
 use quorate_core::{
     command::Command,
     kv::{
@@ -39,11 +41,21 @@ pub(super) fn read(file: &Path) -> Result<Accounts> {
 
 /// Returns once this member has authentication enabled. Several members may do this at the same time: each takes the
 /// next step from its current state, and steps that follow the first `Enable` are denied.
-pub(super) async fn create(backend: &MemberHandle, file: &Path, bcrypt_cost: u32) -> Result<()> {
+pub(super) async fn create(backend: &MemberHandle, file: &Path, config: &Config) -> Result<()> {
     if backend.current().auth().is_enabled() {
         return Ok(());
     }
     let accounts = read(file)?;
+    let takes_certificates =
+        config.client_tls.names_users && config.listen_client_urls.iter().any(Url::is_secure);
+    ensure!(
+        takes_certificates || !accounts.roots_need_certificates(),
+        "cannot use --users-file {}: no user with the role root has a password, and this member takes no login by \
+         certificate, so nobody could manage the cluster. Give root a `password-file`, or set --client-cert-auth and \
+         an https:// URL in --listen-client-urls",
+        file.display()
+    );
+    let bcrypt_cost = config.bcrypt_cost;
     set_quotas(backend, &accounts.quotas).await?;
     let mut wanted = spawn_blocking(move || Wanted::of(accounts, bcrypt_cost)).await??;
     while let Some(change) = wanted.next_change(backend.current().auth()) {
@@ -109,7 +121,7 @@ async fn set_quotas(backend: &MemberHandle, quotas: &[Quota]) -> Result<()> {
 /// The content of the file. Without authentication, anybody may have changed its users and roles.
 struct Wanted {
     /// The hash of the password, and the roles.
-    users: BTreeMap<String, (Option<String>, Vec<String>)>,
+    users: BTreeMap<String, (Option<String>, BTreeSet<String>)>,
     roles: BTreeMap<String, Vec<Permission>>,
     has_new_password: BTreeSet<String>,
 }
@@ -117,8 +129,7 @@ struct Wanted {
 impl Wanted {
     fn of(Accounts { users, roles, .. }: Accounts, bcrypt_cost: u32) -> Result<Self> {
         let user = |(name, user): (String, User)| {
-            let hash =
-                (!user.password.is_empty()).then(|| bcrypt::hash(&user.password, bcrypt_cost)).transpose();
+            let hash = user.password.map(|password| bcrypt::hash(password, bcrypt_cost)).transpose();
             Ok((name, (hash.map_err(|error| anyhow!("cannot hash a password: {error}"))?, user.roles)))
         };
         let roles =
@@ -140,7 +151,7 @@ impl Wanted {
             let permission = wanted.iter().find(|new| !found.contains(new))?.clone();
             Some(AuthChange::GrantPermission { role, permission })
         };
-        let for_user = |(name, (hash, roles)): (&String, &(Option<String>, Vec<String>))| {
+        let for_user = |(name, (hash, roles)): (&String, &(Option<String>, BTreeSet<String>))| {
             let found = auth.user(name);
             let name = name.clone();
             let password_hash = hash.clone();
@@ -152,7 +163,7 @@ impl Wanted {
             if !self.has_new_password.contains(&name) {
                 return Some(AuthChange::ChangePassword { name, password_hash });
             }
-            if let Some(extra) = found.roles.iter().find(|role| !roles.contains(role)) {
+            if let Some(extra) = found.roles.iter().find(|role| !roles.contains(*role)) {
                 return Some(AuthChange::RevokeRole { user: name, role: extra.clone() });
             }
             let role = roles.iter().find(|role| !found.roles.contains(*role))?.clone();

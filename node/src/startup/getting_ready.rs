@@ -65,7 +65,7 @@ impl GettingReady<'_> {
                 Task::Announce(commands) => self.propose(commands).await,
                 Task::CreateUsers => {
                     if let Some(file) = &self.config.users_file {
-                        first_users::create(self.backend, file, self.config.bcrypt_cost).await?;
+                        first_users::create(self.backend, file, self.config).await?;
                     }
                     Ok(())
                 }

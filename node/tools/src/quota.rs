@@ -10,7 +10,7 @@ use clap::{ArgGroup, Subcommand};
 use quorate_node::quota::Limits;
 use quorate_web::{
     QuotaRow, Share,
-    proto::quoratepb::{ListQuotasRequest, Quota, quotas_client::QuotasClient},
+    proto::quoratepb::{ListQuotasRequest, Quota, QuotaUsage, quotas_client::QuotasClient},
     size_text,
 };
 use std::{ffi::OsString, os::unix::ffi::OsStrExt as _, process::ExitCode};
@@ -52,10 +52,10 @@ pub async fn run(client: &Client, request: Request) -> Outcome {
             print_line(format_args!("The quota of {prefix:?} is set."))?;
         }
         Request::Delete { prefix } => {
-            let listed = rpc!(client, Read, QuotasClient::list, ListQuotasRequest {}).map_err(explained)?;
+            let listed = list(client).await?;
             // The list has only the caller's own prefixes, so a missing permission is reported first.
             set(client, Limits::default().of_prefix(prefix.as_bytes())?).await?;
-            let mut known = listed.quotas.iter().filter_map(|usage| usage.quota.as_ref());
+            let mut known = listed.iter().filter_map(|usage| usage.quota.as_ref());
             ensure!(
                 known.any(|quota| quota.prefix == prefix.as_bytes()),
                 "the prefix {prefix:?} has no quota: see `quorate quota list`"
@@ -63,8 +63,8 @@ pub async fn run(client: &Client, request: Request) -> Outcome {
             print_line(format_args!("The quota of {prefix:?} is removed."))?;
         }
         Request::List { write_out } => {
-            let listed = rpc!(client, Read, QuotasClient::list, ListQuotasRequest {}).map_err(explained)?;
-            let rows: Vec<QuotaRow> = listed.quotas.into_iter().map(Into::into).collect();
+            let listed = list(client).await?;
+            let rows: Vec<QuotaRow> = listed.into_iter().map(Into::into).collect();
             print(&match write_out {
                 Format::Json => output::json(&rows)?,
                 Format::Yaml => output::yaml(&rows)?,
@@ -76,6 +76,10 @@ pub async fn run(client: &Client, request: Request) -> Outcome {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+pub async fn list(client: &Client) -> Result<Vec<QuotaUsage>> {
+    Ok(rpc!(client, Read, QuotasClient::list, ListQuotasRequest {}).map_err(explained)?.quotas)
 }
 
 pub async fn set(client: &Client, quota: Quota) -> Result<()> {

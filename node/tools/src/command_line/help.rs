@@ -14,6 +14,7 @@ alarm disarm
 auth enable
 auth disable --user root
 auth status
+auth apply users.yaml --user root --dry-run
 auth apply users.yaml --user root
 backup --to /var/backups/quorate
 barrier hold start

@@ -21,10 +21,14 @@ pub enum Request {
     Disable,
     /// Print whether authentication is enabled
     Status,
-    /// Create or update the users, roles and quotas of a file, and enable authentication. May be repeated
+    /// Create or update the users, roles and quotas of a file, and enable authentication. Prints each change,
+    /// and may be repeated
     Apply {
         /// YAML file with `users`, `roles` and `quotas`: see docs/guides/users.md
         file: PathBuf,
+        /// Print the changes, but make none
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -42,11 +46,9 @@ pub async fn run(client: &Client, page: &mut Page, request: Request) -> Result<(
             }
             page.line("Authentication Enabled");
         }
-        Request::Apply { file } => {
-            let applied = Box::pin(super::accounts::apply(client, &file)).await;
+        Request::Apply { file, dry_run } => {
+            let applied = Box::pin(super::accounts::apply(client, page, &file, dry_run)).await;
             applied.with_context(|| format!("cannot apply {}", file.display()))?;
-            enable(client).await?;
-            page.line("Users and roles are up to date, and authentication is enabled");
         }
         Request::Disable => {
             rpc!(client, Write, AuthClient::auth_disable, AuthDisableRequest {})?;
