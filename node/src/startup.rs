@@ -4,6 +4,7 @@
 mod applicant;
 mod banner;
 mod discovery;
+mod first_quotas;
 mod first_users;
 mod force;
 mod getting_ready;

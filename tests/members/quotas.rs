@@ -56,6 +56,27 @@ fn prefixes(member: &Client, user: &str) -> Result<Vec<String>> {
     Ok(listed.iter().map(|quota| quota["prefix"].as_str().unwrap_or_default().to_owned()).collect())
 }
 
+/// A majority with `--users-file` waits 30 s for the last founder. This test gets to the same state without the wait.
+#[tokio::test]
+async fn the_quotas_of_the_users_file_are_set_once_a_late_founder_starts() -> Result<()> {
+    for stops_before in [false, true] {
+        let mut cluster = Cluster::prepare(Server::Quorate, 3, &[FAST_LOGINS])?;
+        let file = users_file(&cluster, "")?;
+        cluster.members.iter_mut().for_each(|member| member.set("--users-file", &file));
+        cluster.members[..2].iter_mut().try_for_each(Member::spawn)?;
+        cluster.members[0].wait_ready().await?;
+        cluster.members[1].wait_ready().await?;
+        users_file(&cluster, "/a/: {keys: 1}, /b/: {keys: 2}, /old/: {}")?;
+        if stops_before {
+            cluster.members[0].stop().await?;
+            cluster.members[1].stop().await?;
+        }
+        cluster.start_all().await?;
+        eventually("the quotas are set", async || Ok(prefixes(&cluster, "root")? == ["/a/", "/b/"])).await?;
+    }
+    Ok(())
+}
+
 fn large(key: &str, number: usize) -> PutRequest {
     PutRequest { value: value(number, VALUE_BYTES), ..message::put(key, "") }
 }

@@ -1,6 +1,7 @@
 //! `--users-file`: a member whose cluster has no authentication enables it before it serves a client. Otherwise, a
 //! cluster that has lost all its disks would come back open to everybody.
 
+use super::first_quotas;
 use crate::{
     accounts::{Accounts, User},
     actors::MemberHandle,
@@ -11,29 +12,22 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use quorate_config::Config;
 use quorate_core::{
     command::Command,
-    kv::{
-        auth::{Auth, AuthChange, Permission},
-        quota::QuotaChange,
-    },
+    kv::auth::{Auth, AuthChange, Permission},
     types::timeline::Timeline,
 };
 use quorate_web::{
     TOKEN_KEY_BYTES,
-    api_error::ApiError,
     backend::{Backend as _, Context},
-    grpc::{auth::permission, quotas::quota},
-    proto::quoratepb::Quota,
+    grpc::auth::permission,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    time::{Duration, Instant},
+    time::Duration,
 };
 use tokio::{task::spawn_blocking, time::sleep};
 
 const PAUSE: Duration = Duration::from_millis(200);
-/// A new cluster can have quotas once all its founders have started. Without one, it serves clients after this time.
-const LEVEL_WAIT: Duration = Duration::from_secs(30);
 
 pub(super) fn read(file: &Path) -> Result<Accounts> {
     Accounts::read(file).with_context(|| format!("cannot use --users-file {}", file.display()))
@@ -41,9 +35,11 @@ pub(super) fn read(file: &Path) -> Result<Accounts> {
 
 /// Returns once this member has authentication enabled. Several members may do this at the same time: each takes the
 /// next step from its current state, and steps that follow the first `Enable` are denied.
-pub(super) async fn create(backend: &MemberHandle, file: &Path, config: &Config) -> Result<()> {
+///
+/// Returns `false` if the quotas of the file are left to [`first_quotas::set_late`].
+pub(super) async fn create(backend: &MemberHandle, file: &Path, config: &Config) -> Result<bool> {
     if backend.current().auth().is_enabled() {
-        return Ok(());
+        return Ok(true);
     }
     let accounts = read(file)?;
     let takes_certificates =
@@ -56,7 +52,8 @@ pub(super) async fn create(backend: &MemberHandle, file: &Path, config: &Config)
         file.display()
     );
     let bcrypt_cost = config.bcrypt_cost;
-    set_quotas(backend, &accounts.quotas).await?;
+    // No user gets a prefix before that has its limits.
+    let has_quotas = first_quotas::set_early(backend, &accounts.quotas).await?;
     let mut wanted = spawn_blocking(move || Wanted::of(accounts, bcrypt_cost)).await??;
     while let Some(change) = wanted.next_change(backend.current().auth()) {
         let command = Command::Auth(change.clone());
@@ -85,37 +82,7 @@ pub(super) async fn create(backend: &MemberHandle, file: &Path, config: &Config)
         );
     }
     tracing::info!(target: "quorate", "authentication is enabled, with the users of --users-file");
-    Ok(())
-}
-
-/// Must precede the users: once authentication is enabled, the member itself may set no quota.
-async fn set_quotas(backend: &MemberHandle, quotas: &[Quota]) -> Result<()> {
-    let given_up = Instant::now() + LEVEL_WAIT;
-    for wanted in quotas {
-        let wanted = quota(wanted.clone()).map_err(|error| anyhow!(error.reply().text))?;
-        let command = Command::Quota(QuotaChange::Set(wanted));
-        while let Err(error) =
-            backend.propose(command.clone(), Context::internal(None), &mut Timeline::default()).await
-        {
-            let view = backend.current();
-            // Another member has done all of it.
-            if view.auth().is_enabled() {
-                return Ok(());
-            }
-            let reason = ApiError::from(error).reply().text;
-            ensure!(view.check_sizes(&command).is_ok(), "cannot use --users-file: {reason}");
-            if view.feature_levels().cluster() < command.feature_level() && Instant::now() >= given_up {
-                tracing::warn!(
-                    target: "quorate",
-                    "the quotas of --users-file are not set, because the cluster has not reached the feature level \
-                     of this release. Start all members, and run `quorate upgrade finalize` and `quorate auth apply`"
-                );
-                return Ok(());
-            }
-            sleep(PAUSE).await;
-        }
-    }
-    Ok(())
+    Ok(has_quotas)
 }
 
 /// The content of the file. Without authentication, anybody may have changed its users and roles.

@@ -1,6 +1,6 @@
 //! Carries out the tasks of [`Readiness`], between the start of the actors and the first client.
 
-use super::{applicant, first_users, force, inquiry, new_lineage, own_backup::BackupMetrics};
+use super::{applicant, first_quotas, first_users, force, inquiry, new_lineage, own_backup::BackupMetrics};
 use crate::{
     actors::{MemberHandle, Shared},
     clock::Clock,
@@ -55,6 +55,9 @@ impl GettingReady<'_> {
         // While a lost state is replaced, every attempt fails for the same reason.
         let mut logged = None;
         let mut is_backup_due = false;
+        // If all members start together, the level may rise before this one is ready, so its stored state counts, too.
+        let mut owes_quotas =
+            self.backend.current().auth().is_enabled() && first_quotas::are_unavailable(self.backend);
         loop {
             self.warn_of_other_content(&mut warned);
             let task = self.next_task();
@@ -65,12 +68,17 @@ impl GettingReady<'_> {
                 Task::Announce(commands) => self.propose(commands).await,
                 Task::CreateUsers => {
                     if let Some(file) = &self.config.users_file {
-                        first_users::create(self.backend, file, self.config).await?;
+                        owes_quotas |= !first_users::create(self.backend, file, self.config).await?;
                     }
                     Ok(())
                 }
                 Task::Announced => {
                     self.on_announced()?;
+                    if let Some(file) = &self.config.users_file
+                        && (owes_quotas || first_quotas::are_unavailable(self.backend))
+                    {
+                        actix_rt::spawn(first_quotas::set_late(self.backend.clone(), file.clone()));
+                    }
                     Ok(())
                 }
                 Task::Graduate => {
