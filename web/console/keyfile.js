@@ -23,7 +23,7 @@ export const fileOf = (revision, entries) =>
  */
 export async function readEntries(file) {
   if (file.size > 2 * FILE_BYTES_MAX) throw new Error(`The file is larger than ${size(2 * FILE_BYTES_MAX)}.`);
-  const { header, kvs, more } = parse(new Uint8Array(await file.arrayBuffer())) ?? {};
+  const { header, kvs, more } = parse(await textOf(file)) ?? {};
   if (!Array.isArray(kvs)) {
     throw new Error(
       'The file has no list "kvs". Use an export of this console, or of quorate get --write-out json.',
@@ -38,12 +38,24 @@ export async function readEntries(file) {
   return [...new Map(entries.map((entry) => [entry.key, entry])).values()];
 }
 
-/** @param {Uint8Array} bytes @returns {{header?: unknown, kvs?: unknown, more?: unknown} | null} */
-function parse(bytes) {
-  // Windows PowerShell redirects output as UTF-16, with a byte order mark.
-  const encoding = { '255,254': 'utf-16le', '254,255': 'utf-16be' }[bytes.subarray(0, 2).join()] ?? 'utf-8';
+/**
+ * Unlike `file.text()`, a FileReader also reads UTF-16 with a byte order mark, which Windows PowerShell writes.
+ * @param {File} file
+ * @returns {Promise<string>}
+ */
+function textOf(file) {
+  return new Promise((resolve, reject) => {
+    const reader = new FileReader();
+    reader.onload = () => resolve(String(reader.result));
+    reader.onerror = () => reject(reader.error);
+    reader.readAsText(file);
+  });
+}
+
+/** @param {string} text @returns {{header?: unknown, kvs?: unknown, more?: unknown} | null} */
+function parse(text) {
   try {
-    return JSON.parse(new TextDecoder(encoding).decode(bytes));
+    return JSON.parse(text);
   } catch (error) {
     throw new Error(`The file is not JSON: ${/** @type {Error} */ (error).message}`);
   }
