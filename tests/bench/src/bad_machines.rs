@@ -25,6 +25,8 @@ const VALUE_BYTES: usize = 4 << 10;
 const PAUSE: Duration = Duration::from_millis(25);
 /// Time limit of a request, with the retries of a write. It outlasts a stall, in which no server can write.
 const REQUEST_LIMIT: Duration = Duration::from_secs(15);
+/// A run ends only after its pending requests, and etcd keeps those for a dead leader for seven seconds.
+const REQUEST_LIMIT_SMOKE: Duration = Duration::from_secs(1);
 const TTL_S: i64 = 5;
 /// Number of puts per second that look for the new leader.
 const PROBE_RATE: u32 = 20;
@@ -169,14 +171,15 @@ impl Site {
     async fn measure(&mut self, length: Duration) -> Result<Endurance> {
         let cluster = &self.limited.cluster;
         let (leases, first_term) = (RenewedLeases::grant(cluster, TTL_S).await?, cluster.term().await?);
-        let (writes, reads) = (write(cluster, Pace::Clients(WRITERS, PAUSE)), read(cluster));
+        let limit = if self.is_smoke { REQUEST_LIMIT_SMOKE } else { REQUEST_LIMIT };
+        let (writes, reads) = (write(cluster, Pace::Clients(WRITERS, PAUSE), limit), read(cluster, limit));
         let end = Instant::now() + length;
         self.spoil(length / 2).await?;
         // A cluster without a leader has no failover either.
         let kill = timeout_at(end.into(), self.limited.cluster.kill_leader()).await;
         let (has_killed, killed) = (kill.ok().transpose()?.is_some(), Instant::now());
         // The writers may all wait for the dead leader, and so cannot show when another one serves.
-        let probe = write(&self.limited.cluster, Pace::PerSecond(PROBE_RATE));
+        let probe = write(&self.limited.cluster, Pace::PerSecond(PROBE_RATE), limit);
         let failover = async move {
             timeout_at(end.into(), probe.progress(1)).await.ok().filter(|_| has_killed)?.ok()?;
             probe.take().succeeded().next().map(|put| put.ended)
@@ -222,20 +225,20 @@ impl Site {
     }
 }
 
-fn write(cluster: &Cluster, pace: Pace) -> Load {
+fn write(cluster: &Cluster, pace: Pace, limit: Duration) -> Load {
     let writer = Writer::new(&cluster.addresses());
     Load::start(pace, async move |_, number| {
-        writer.put_retrying(&numbered_put(number, WRITTEN_KEYS, VALUE_BYTES), number, REQUEST_LIMIT).await
+        writer.put_retrying(&numbered_put(number, WRITTEN_KEYS, VALUE_BYTES), number, limit).await
     })
 }
 
 /// One reader for each member. The reads go to the members in turn, so a dead member takes no reader with it.
-fn read(cluster: &Cluster) -> Load {
+fn read(cluster: &Cluster, limit: Duration) -> Load {
     let members = Vec::from_iter(cluster.members.iter().map(|member| member.client.reconnected()));
     Load::start(Pace::Clients(MEMBERS, PAUSE), async move |_, number| {
         let range =
             RangeRequest { key: numbered_put(number, WRITTEN_KEYS, 0).key, ..RangeRequest::default() };
-        timeout(REQUEST_LIMIT, members[number % MEMBERS].range(range)).await??;
+        timeout(limit, members[number % MEMBERS].range(range)).await??;
         Ok(())
     })
 }
