@@ -8,7 +8,8 @@ use harness::{
     secured::{Secured, prepare_peers},
     users::{self, FAST_LOGINS, PASSWORD},
 };
-use std::{fs, process::Command};
+use nix::sys::signal::Signal;
+use std::{fs, net::TcpListener, process::Command};
 
 #[tokio::test]
 async fn a_snapshot_saved_under_load_restores_a_cluster_of_three() -> Result<()> {
@@ -243,4 +244,125 @@ async fn a_member_continues_its_backup_after_a_compaction() -> Result<()> {
     cluster.members[0].set("--backup-to", &directory);
     cluster.members[0].restart().await?;
     wait_saved_by(&cluster).await
+}
+
+/// Members that run their backup, and have saved a first snapshot.
+async fn start_with_backup(size: usize) -> Result<Cluster> {
+    let flags =
+        [FAST_LOGINS, "--backup-verify-interval=0", "--heartbeat-interval=50", "--election-timeout=500"];
+    let mut cluster = Cluster::prepare(Server::Quorate, size, &flags)?;
+    cluster.encrypt()?;
+    let directory = cluster.path("backup");
+    cluster.members.iter_mut().for_each(|member| member.set("--backup-to", &directory));
+    cluster.start_all().await?;
+    wait_saved_by(&cluster).await?;
+    Ok(cluster)
+}
+
+async fn restore_newest(cluster: &Cluster) -> Result<Member> {
+    let mut restored = cluster.new_member("restored")?;
+    restored.unset("--backup-to");
+    restore(&restored.binary, &cluster.path("backup"), &restored)?;
+    restored.start().await?;
+    Ok(restored)
+}
+
+#[tokio::test]
+async fn a_clean_stop_under_load_leaves_all_acknowledged_writes_in_the_backup() -> Result<()> {
+    for (size, is_at_once) in [(1, true), (3, true), (3, false)] {
+        let mut cluster = start_with_backup(size).await?;
+        let clients = Vec::from_iter(cluster.members.iter().map(|member| member.client.reconnected()));
+        let (acknowledge, acknowledged) = tokio::sync::watch::channel(0);
+        let load = Load::start(Pace::Clients(size, Duration::from_millis(2)), async move |at, _| {
+            let revision = clients[at].set("k", "v").await?;
+            acknowledge.send_modify(|newest| *newest = revision.max(*newest));
+            Ok(())
+        });
+        load.progress(30).await?;
+        if is_at_once {
+            cluster.members.iter().try_for_each(|member| member.signal(Signal::SIGTERM))?;
+        } else {
+            // Each successor stops before its own backup has begun.
+            for _ in 0..size {
+                let leader = cluster.leader().await?;
+                cluster.members[leader].stop().await?;
+            }
+        }
+        for member in cluster.members.iter_mut().filter(|member| member.is_started()) {
+            ensure!(member.wait_end().await?.success(), "{}", member.last_lines());
+        }
+        drop(load);
+        let saved = restore_newest(&cluster).await?.client.revision().await?;
+        let acknowledged = *acknowledged.borrow();
+        assert!(saved >= acknowledged, "{size} members have saved revision {saved} of {acknowledged}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_leader_without_a_quorum_saves_users_and_leases_when_it_stops() -> Result<()> {
+    let mut cluster = start_with_backup(2).await?;
+    let (leader, follower) = cluster.roles().await?;
+    let root = users::enable(&cluster.members[leader].client).await?;
+    cluster.members[leader].client.with_token(&root).grant(7, 600).await?;
+    cluster.members[follower].kill()?;
+    let leader = &mut cluster.members[leader];
+    let client = leader.client.with_token(&root);
+    eventually("the leader steps down", async || Ok(client.status().await?.leader == 0)).await?;
+    leader.stop().await?;
+    assert_contains(&leader.log_text()?, &["finished the backup"]);
+    let restored = restore_newest(&cluster).await?;
+    let root = restored.client.login("root", PASSWORD).await?;
+    assert_eq!(root.time_to_live(7).await?.granted_ttl, 600);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_former_leader_that_is_behind_the_backup_changes_nothing_when_it_stops() -> Result<()> {
+    let mut cluster = start_with_backup(3).await?;
+    let former = cluster.leader().await?;
+    let others = [(former + 1) % 3, (former + 2) % 3];
+    others.iter().try_for_each(|at| cluster.members[*at].kill())?;
+    let client = cluster.members[former].client.clone();
+    eventually("the leader steps down", async || Ok(client.status().await?.leader == 0)).await?;
+    cluster.members[former].pause()?;
+    others.iter().try_for_each(|at| cluster.members[*at].spawn())?;
+    let other = &cluster.members[others[0]];
+    other.wait_ready().await?;
+    // A lease has no revision, so both sides have the same keys.
+    other.client.grant(7, 600).await?;
+    let granted = std::time::UNIX_EPOCH.elapsed()?.as_secs_f64();
+    let saved = |at: &usize| {
+        cluster.members[*at].client.metric("quorate_backup_changes_saved_until_timestamp_seconds")
+    };
+    eventually("the lease is saved", async || {
+        Ok(others.iter().any(|at| saved(at).is_ok_and(|time| time > granted)))
+    })
+    .await?;
+    others.iter().try_for_each(|at| cluster.members[*at].kill())?;
+    cluster.members[former].resume()?;
+    cluster.members[former].stop().await?;
+    assert_eq!(restore_newest(&cluster).await?.client.time_to_live(7).await?.granted_ttl, 600);
+    Ok(())
+}
+
+/// The variables for a bucket on this socket.
+fn bucket_at(socket: &TcpListener) -> Result<[(String, String); 3]> {
+    Ok([
+        ("AWS_ENDPOINT_URL".into(), format!("http://{}", socket.local_addr()?)),
+        ("AWS_ACCESS_KEY_ID".into(), "user".into()),
+        ("AWS_SECRET_ACCESS_KEY".into(), "secret".into()),
+    ])
+}
+
+#[tokio::test]
+async fn a_leader_stops_although_its_bucket_does_not_answer() -> Result<()> {
+    let silent = TcpListener::bind("127.0.0.1:0")?;
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &["--backup-to=s3://backups/one"])?;
+    let member = &mut cluster.members[0];
+    member.environment.extend(bucket_at(&silent)?);
+    member.start().await?;
+    assert!(member.stop().await?.success());
+    assert_contains(&member.log_text()?, &["may lack the last writes", "has not finished within"]);
+    Ok(())
 }

@@ -67,6 +67,13 @@ impl Trail {
         cluster.shared_revision(&saved).filter(|shared| *shared >= last).map(|_| true)
     }
 
+    /// Whether a member knows the last leader that the run has seen. If not, the member is behind the backup, even if it
+    /// has the same keys and users.
+    #[must_use]
+    pub fn has_leader_of(&self, member: &Outline) -> bool {
+        member.has_begin(self.begin.mark)
+    }
+
     /// Whether a run of this cluster, with the trail `own`, has outlived the start of the history of this trail. Then a copy
     /// of the cluster's disks has written this one, and the cluster has not gone back.
     #[must_use]

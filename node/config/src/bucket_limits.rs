@@ -14,6 +14,8 @@ pub const REQUESTS_AT_ONCE: usize = 16;
 pub const RETRIES: usize = 3;
 /// Time limit for a request with its whole response.
 pub const REQUEST_LIMIT: Duration = Duration::from_secs(30);
+/// Time that a stopping leader has to save the last writes. Docker kills a process 10 seconds after SIGTERM.
+pub const FINISH_LIMIT: Duration = Duration::from_secs(8);
 /// A larger object is an error.
 pub const BODY_BYTES_MAX: usize = 1 << 30;
 /// The small objects of a minute or an hour are merged this long after its end.

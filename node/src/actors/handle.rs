@@ -46,7 +46,13 @@ const _: () =
 
 /// The connection of one worker to the member, with its own copy of what each request needs.
 #[derive(Clone, Debug)]
-pub struct MemberHandle(Arc<Worker>);
+pub struct MemberHandle(Arc<Worker>, Serves);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Serves {
+    Clients,
+    OwnBackup,
+}
 
 #[derive(Debug)]
 struct Worker {
@@ -71,7 +77,7 @@ impl MemberHandle {
         let waiting = Waiting::start_here(&shared.reply_queues);
         let standings = shared.standing.subscribe();
         let standing = *standings.borrow();
-        Self(Arc::new(Worker {
+        let worker = Worker {
             hub,
             requests: start_requests(Arc::clone(&waiting), inbox),
             waiting,
@@ -79,7 +85,14 @@ impl MemberHandle {
             view: OwnView::start_here(shared.view.subscribe()),
             standing: Mutex::new((standings, standing)),
             shared,
-        }))
+        };
+        Self(Arc::new(worker), Serves::Clients)
+    }
+
+    /// The handle for the socket of the member's own backup. It follows [`Shared::backup_reads_locally`].
+    #[must_use]
+    pub(crate) fn for_backup(self) -> Self {
+        Self(self.0, Serves::OwnBackup)
     }
 
     /// Sends a request and awaits the reply, which arrives at the deadline at the latest.
@@ -192,6 +205,9 @@ impl Backend for MemberHandle {
         context: Context,
         timeline: &mut Timeline,
     ) -> Result<Arc<View<FjallReader>>, RequestError> {
+        let is_local =
+            self.1 == Serves::OwnBackup && self.0.shared.backup_reads_locally.load(Ordering::Relaxed);
+        let consistency = if is_local { Consistency::Serializable } else { consistency };
         requests::view(self, consistency, context, timeline).await
     }
 

@@ -16,7 +16,10 @@ use quorate_core::{
 use quorate_web::backend::{Standing, watch_stream::WatchMetrics};
 use std::{
     fmt,
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU64},
+    },
     time::{Duration, SystemTime},
 };
 use tokio::sync::watch;
@@ -54,6 +57,8 @@ pub struct Shared {
     pub configuration: watch::Sender<Configuration>,
     /// This member was removed from the cluster, and the process must end.
     pub removed: watch::Sender<bool>,
+    /// This member stops, so its backup reads the member's own state, without a quorum.
+    pub backup_reads_locally: AtomicBool,
     /// As [`quorate_core::member::StateHalf::compaction_finished`]: physical compactions wait for it.
     pub compaction_finished: watch::Sender<Revision>,
     /// The index of the v2 tree in the last published state. Separate from `view`, so that other changes do
@@ -97,6 +102,7 @@ impl Shared {
             leadership: watch::Sender::new(Leadership::default()),
             configuration: watch::Sender::default(),
             removed: watch::Sender::new(false),
+            backup_reads_locally: AtomicBool::new(false),
             compaction_finished: watch::Sender::new(Revision(0)),
             held_write_bytes: watch::Sender::new(u64::MAX),
             defragment: watch::Sender::new(None),

@@ -309,8 +309,9 @@ pub(crate) struct ListenerOptions {
     /// Serve only metrics and health checks, from this backend, even before the member is ready.
     pub probes: Option<MemberHandle>,
     pub readiness: Readiness,
-    /// Every client is the user root. Only for a socket that no other system user can reach.
-    pub is_root: bool,
+    /// The socket of the member's own backup, which no other system user can reach. Every client is the user root, and
+    /// is still served while the member stops.
+    pub is_for_backup: bool,
     /// All sockets of a server share one limiter.
     pub limiter: Arc<ConnectionLimiter>,
 }
@@ -347,7 +348,7 @@ impl Default for ListenerOptions {
             only: None,
             probes: None,
             readiness: Readiness::default(),
-            is_root: false,
+            is_for_backup: false,
             limiter: Arc::new(ConnectionLimiter::new(WORKER_CONNECTIONS)),
         }
     }
@@ -465,6 +466,7 @@ impl<T: Io> Worker<T> {
     async fn start(context: WorkerContext, options: ListenerOptions) -> Result<Self, ()> {
         threads::name_current(if options.probes.is_some() { "metrics-worker" } else { "client-worker" });
         let backend = options.probes.clone().unwrap_or_else(|| context.backend());
+        let backend = if options.is_for_backup { backend.for_backup() } else { backend };
         let server_context = context.server_context.clone();
         let all = configure_http(backend.clone(), &server_context);
         let probes = configure_probes(backend.clone(), &server_context);
@@ -494,7 +496,8 @@ impl<T: Io> Worker<T> {
         let routes = grpc_routes(backend, &context.server_context);
         let api = context.server_context.options();
         let streams = context.max_concurrent_streams;
-        let grpc = GrpcServer::new(routes, api, streams, &context.keepalive, context.stop);
+        let stop = (!options.is_for_backup).then_some(context.stop);
+        let grpc = GrpcServer::new(routes, api, streams, &context.keepalive, stop);
         let server_context = context.server_context;
         let ping_interval = context.keepalive.ping_interval;
         Ok(Self {
@@ -542,13 +545,13 @@ impl<T: Io> Worker<T> {
                 let connection = self.server_context.connect(Origin {
                     address,
                     has_certificate: shown.is_some(),
-                    certificate_name: if self.options.is_root {
+                    certificate_name: if self.options.is_for_backup {
                         Some("root".into())
                     } else {
                         certificate_name
                     },
-                    names_user: names_user || self.options.is_root,
-                    skips_host_check: is_safe || self.options.is_root,
+                    names_user: names_user || self.options.is_for_backup,
+                    skips_host_check: is_safe || self.options.is_for_backup,
                     is_for_probes: self.options.probes.is_some(),
                     is_early: !readiness.is_ready(),
                 });

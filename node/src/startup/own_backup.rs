@@ -1,10 +1,12 @@
 //! `--backup-to`: the leader runs `quorate backup` as a child process, so that neither a slow bucket nor a crash of
 //! the backup reaches the member. The child connects through a private Unix socket, on which it is the user root.
 
+mod finish;
 pub(super) mod master_key;
 mod report;
 mod volume;
 
+pub(super) use finish::OwnBackup;
 pub use report::Report;
 
 use crate::{
@@ -42,6 +44,7 @@ use std::{
     },
     path::{Path, PathBuf, absolute},
     process::Stdio,
+    rc::Rc,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -73,6 +76,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A former leader reports the last state of its backup for this time, because the next leader must read it first.
 const HANDOVER: Duration = Duration::from_secs(10);
 const WORK: &str = "work";
+const NO_PIPE: &str = "the backup has no pipe";
 
 /// The source of the metrics and of the verdict on the backup.
 #[derive(Clone, Debug)]
@@ -97,8 +101,8 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    /// Starts the task, and returns the socket that the member must serve. `None` without `--backup-to`.
-    pub fn start(self, readiness: Readiness) -> Option<(Bound, ListenerOptions)> {
+    /// Starts the tasks. Also returns the socket that the member must serve. `None` without `--backup-to`.
+    pub fn start(self, readiness: Readiness) -> Option<(OwnBackup, (Bound, ListenerOptions))> {
         let folder = self.folder();
         // A new directory is certainly private. If the old one remains, the next step fails.
         let _ = fs::remove_dir_all(&folder);
@@ -115,11 +119,9 @@ impl Supervisor {
         actix_rt::spawn(self.clone().remember_volume(to.clone()));
         let (socket, handle) = socket.ok()?;
         actix_rt::spawn(self.clone().follow_master_key(to.clone()));
-        actix_rt::spawn(self.supervise(to, handle));
-        Some((
-            Bound::Unix(socket),
-            ListenerOptions { is_root: true, readiness, ..ListenerOptions::default() },
-        ))
+        let backup = OwnBackup::start(self, to, handle, readiness.clone());
+        let options = ListenerOptions { is_for_backup: true, readiness, ..ListenerOptions::default() };
+        Some((backup, (Bound::Unix(socket), options)))
     }
 
     fn folder(&self) -> PathBuf {
@@ -170,7 +172,7 @@ impl Supervisor {
         }
     }
 
-    async fn supervise(self, to: String, socket: OwnedFd) {
+    async fn supervise(self, to: String, socket: Rc<OwnedFd>) {
         let mut pauses = Backoff::new(PAUSE, PAUSE_MAX);
         let mut lacked_room = None;
         loop {
@@ -216,16 +218,14 @@ impl Supervisor {
         let verify_interval = self.verify_interval(lacked_room);
         let work = self.folder().join(WORK);
         fs::create_dir_all(&work).map_err(failed("create", &work))?;
-        let mut command = self.command(to)?;
-        command.arg("--for-member").arg(format!("--verify-interval={}ms", verify_interval.as_millis()));
-        command.arg(format!("--endpoints=unix:///proc/self/fd/{}", socket.as_raw_fd()));
-        command.args(self.has_seen_backup(to).then_some("--had-backup")).stdout(Stdio::piped());
+        let mut command = self.saving_command(to, socket)?;
+        command.arg(format!("--verify-interval={}ms", verify_interval.as_millis())).stdout(Stdio::piped());
         let mut child = command.spawn().context("cannot start `quorate backup`")?;
         tracing::info!(target: "quorate", to, "this member runs the backup");
         // The child exits when this pipe closes, so it never outlives the member.
         let _input = child.stdin.take();
-        let mut errors = BufReader::new(child.stderr.take().context("the backup has no pipe")?).lines();
-        let mut reports = BufReader::new(child.stdout.take().context("the backup has no pipe")?).lines();
+        let mut errors = BufReader::new(child.stderr.take().context(NO_PIPE)?).lines();
+        let mut reports = BufReader::new(child.stdout.take().context(NO_PIPE)?).lines();
         let mut last_error = None;
         while self.leads() && self.verify_interval(lacked_room) == verify_interval {
             let line = tokio::select! {
@@ -296,6 +296,14 @@ impl Supervisor {
             Some(_) => {}
         }
         if lacked_room.is_some() { Duration::ZERO } else { interval }
+    }
+
+    /// The command of a child that connects to this member.
+    fn saving_command(&self, to: &str, socket: &OwnedFd) -> Result<Command> {
+        let mut command = self.command(to)?;
+        command.arg("--for-member").arg(format!("--endpoints=unix:///proc/self/fd/{}", socket.as_raw_fd()));
+        command.args(self.has_seen_backup(to).then_some("--had-backup"));
+        Ok(command)
     }
 
     fn command(&self, to: &str) -> Result<Command> {

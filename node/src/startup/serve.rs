@@ -1,6 +1,6 @@
 //! A running member: its threads, its servers, and their orderly end.
 
-use super::own_backup::{BackupMetrics, Supervisor};
+use super::own_backup::{BackupMetrics, OwnBackup, Supervisor};
 use super::{
     Sockets, Tls, applicant, banner,
     getting_ready::GettingReady,
@@ -105,7 +105,7 @@ pub(super) async fn serve(
     let (ready, readiness) = watch::channel(false);
     // The backup connects before the clients, because they may have to wait for its verdict.
     let (open, is_open) = watch::channel(false);
-    let mut server = None;
+    let (mut server, mut backup) = (None, None);
     let announce = async {
         let before = |task: &Task| match task {
             Task::Announced => may_rejoin = false,
@@ -126,7 +126,8 @@ pub(super) async fn serve(
             () = member.until_diagnosis(graduates) => {}
         }
         let [readiness, for_backup] = [readiness, is_open].map(|gate| Readiness(Some(gate)));
-        server = Some(member.serve_clients(sockets.clients, sockets.http_clients, &readiness, for_backup)?);
+        let serving = member.serve_clients(sockets.clients, sockets.http_clients, &readiness, for_backup)?;
+        (server, backup) = (Some(serving.0), serving.1);
         anyhow::Ok(())
     };
     let early_stop = tokio::select! {
@@ -134,7 +135,8 @@ pub(super) async fn serve(
         reason = signals.next() => Some(reason),
     };
     // This closes the connections that are still held back, so that an early stop does not wait for them.
-    drop((ready, open));
+    let ready = early_stop.is_none().then_some(ready);
+    drop(open);
     let reason = match early_stop {
         Some(StopReason::Removed) if may_rejoin => applicant::start_again(own),
         Some(reason) => reason,
@@ -157,7 +159,7 @@ pub(super) async fn serve(
         }
         signals.until_signal().await;
     }
-    member.stop(server, reason).await
+    member.stop(server, ready, backup, reason).await
 }
 
 /// A member after the start of its threads for the log half and the state half.
@@ -395,7 +397,7 @@ impl RunningMember {
         http_clients: Vec<Endpoint>,
         readiness: &Readiness,
         for_backup: Readiness,
-    ) -> Result<ServerHandle> {
+    ) -> Result<(ServerHandle, Option<OwnBackup>)> {
         clients
             .iter()
             .chain(&http_clients)
@@ -418,7 +420,8 @@ impl RunningMember {
             shared: Arc::clone(&self.context.shared),
             metrics: self.backup_metrics.clone(),
         };
-        let clients = clients.chain(backup.start(for_backup));
+        let (backup, backup_socket) = backup.start(for_backup).unzip();
+        let clients = clients.chain(backup_socket);
         let workers = self.config.workers;
         let connections = Descriptors::of_process()
             .without_workers(workers)
@@ -429,7 +432,7 @@ impl RunningMember {
                 .context("cannot serve clients")?;
         let handle = server.handle();
         actix_rt::spawn(listen::run(server));
-        Ok(handle)
+        Ok((handle, backup))
     }
 
     fn report_ready(&self, addresses: Vec<String>) {
@@ -439,9 +442,19 @@ impl RunningMember {
         actix_rt::spawn(self.service_manager.clone().watch(self.backend.clone()));
     }
 
-    /// Transfers leadership, finishes open requests and ends the process.
-    async fn stop(self, server: Option<ServerHandle>, reason: StopReason) -> ! {
+    /// Transfers leadership, finishes the backup and open requests, and ends the process. `ready` admits the connections
+    /// of clients.
+    async fn stop(
+        self,
+        server: Option<ServerHandle>,
+        ready: Option<watch::Sender<bool>>,
+        mut backup: Option<OwnBackup>,
+        reason: StopReason,
+    ) -> ! {
         self.service_manager.notify("STOPPING=1");
+        if let Some(backup) = &mut backup {
+            backup.begin_stop().await;
+        }
         match reason {
             StopReason::Signal(signal) => {
                 tracing::info!(target: "quorate", signal, "received signal; shutting down");
@@ -451,6 +464,16 @@ impl RunningMember {
             StopReason::Removed => log_removed(&self.directory, self.context.shared.member.member),
         }
         self.log_actor.do_send(Stop);
+        if let Some(backup) =
+            backup.filter(|backup| backup.is_due() && matches!(reason, StopReason::Signal(_)))
+        {
+            // The backup may take seconds. In the meantime, clients must use the other members.
+            if let Some(ready) = ready {
+                ready.send_replace(false);
+            }
+            let _ = self.stop.send(true);
+            backup.finish(self.with_syncs(DRAIN_TIMEOUT)).await;
+        }
         self.context.server_context.stop();
         let _ = self.stop.send(true);
         // After the timeout, streams without an end, such as watches, are cut.

@@ -14,6 +14,7 @@
 mod admission;
 pub(crate) mod cluster;
 pub mod earlier;
+mod finish;
 pub mod founding;
 pub mod history;
 mod keys;
@@ -90,6 +91,9 @@ pub struct Options {
     /// Run as the child of a member
     #[arg(long, hide = true)]
     for_member: bool,
+    /// Save the state of the member, which is stopping, and exit
+    #[arg(long, hide = true, requires = "for_member")]
+    finish: bool,
     /// The member has seen a backup in the directory
     #[arg(long, hide = true)]
     had_backup: bool,
@@ -173,7 +177,8 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
     if options.had_backup || note.as_ref().is_some_and(volume::Note::expects_backup) {
         store.place.expect_backup();
     }
-    let histories = store.histories()?;
+    // A stopping member has no time for the early checks. The admission finds the same problems.
+    let histories = if options.finish { Vec::new() } else { store.histories()? };
     if let Some(master) = options.check_master_key {
         let mut own = None;
         for history in &histories {
@@ -189,7 +194,9 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
     }
     // With several folders, only the admission knows which one counts.
     store.require_key_file(histories.last().filter(|_| histories.len() == 1))?;
-    store.place.prepare()?;
+    if !options.finish {
+        store.place.prepare()?;
+    }
     if histories.is_empty() && options.cluster_id.is_none() && client.members().len() > 1 {
         cluster::require_one(client).await?;
     }
@@ -206,8 +213,13 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
     if !histories.is_empty() {
         backup.note_volume();
     }
-    let outcome =
-        if options.once { Box::pin(backup.save_once()).await } else { Box::pin(backup.run()).await };
+    let outcome = if options.finish {
+        Box::pin(backup.finish()).await
+    } else if options.once {
+        Box::pin(backup.save_once()).await
+    } else {
+        Box::pin(backup.run()).await
+    };
     if let Err(error) = &outcome {
         backup.progress.borrow_mut().fail(Task::Snapshots, &format!("{error:#}"));
     }

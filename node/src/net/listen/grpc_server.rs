@@ -28,8 +28,8 @@ pub(super) struct GrpcServer {
     /// Maximum number of open RPCs of one connection.
     streams: u32,
     warnings: Arc<Throttle>,
-    /// Becomes true when the member stops.
-    stop: watch::Receiver<bool>,
+    /// Becomes true when the member stops. `None` if the connections stay open until the process ends.
+    stop: Option<watch::Receiver<bool>>,
 }
 
 impl GrpcServer {
@@ -39,7 +39,7 @@ impl GrpcServer {
         options: &Options,
         streams: u32,
         keepalive: &Keepalive,
-        stop: watch::Receiver<bool>,
+        stop: Option<watch::Receiver<bool>>,
     ) -> Self {
         let streams = streams.min(options.connection_streams());
         let window = |bytes: usize| bytes.min(i32::MAX as usize) as u32;
@@ -71,7 +71,7 @@ impl GrpcServer {
     ) {
         let routes = self.routes.clone();
         let connection = io.connection().clone();
-        let mut stop = self.stop.clone();
+        let stop = self.stop.clone();
         let limit = self.streams;
         let warnings = Arc::clone(&self.warnings);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
@@ -98,10 +98,12 @@ impl GrpcServer {
         // So it runs after all RPCs that are ready, and sends their responses in one write.
         let task = tokio::spawn(async move {
             let mut serving = pin!(serving);
-            tokio::select! {
-                biased;
-                _ = &mut serving => return,
-                _ = stop.wait_for(|stop| *stop) => serving.as_mut().graceful_shutdown(),
+            if let Some(mut stop) = stop {
+                tokio::select! {
+                    biased;
+                    _ = &mut serving => return,
+                    _ = stop.wait_for(|stop| *stop) => serving.as_mut().graceful_shutdown(),
+                }
             }
             // An error ends only this connection.
             let _ = serving.await;

@@ -3,6 +3,7 @@
 use super::{
     Backup, READ_LIMIT,
     cluster::{self, Identity, Watch},
+    finish::Overtaken,
     history::History,
     name::{Folder, Name},
     recorder::Recorder,
@@ -157,6 +158,12 @@ impl Backup<'_> {
         let history =
             if identity.is_etcd { None } else { self.ask(member, ANSWER_LIMIT, cluster::outline).await? };
         if !Box::pin(self.may_continue(member, &identity, (revision, history.as_ref()), &found)).await? {
+            // The next restore would take the new folder, although this member may be behind.
+            ensure!(
+                !self.options.finish,
+                "a member that stops cannot begin a new folder in {}",
+                self.store.location
+            );
             found.own = History::new(found.fresh, Vec::new());
             found.tip = None;
         }
@@ -198,7 +205,7 @@ impl Backup<'_> {
             recorder.bytes = own.bytes_after(snapshot.base.time);
         }
         let now = Clock.now().wall;
-        recorder.note_history(history.as_ref(), recorder.time_at(asked), now);
+        recorder.note_history(history.as_ref(), self.stamp_of_read(&recorder, asked), now);
         let saved =
             Some(next_tip.confirmed.time).filter(|time| !self.options.once && (1..=now.0).contains(&time.0));
         self.progress.borrow_mut().resume(&own, saved);
@@ -215,6 +222,11 @@ impl Backup<'_> {
             },
             watch,
         ))
+    }
+
+    /// The stamp at which a read that began at `asked` shows the cluster at work. That of a stopping member does not.
+    pub(super) fn stamp_of_read(&self, recorder: &Recorder, asked: WallMs) -> WallMs {
+        if self.options.finish { recorder.tip.confirmed.time } else { recorder.time_at(asked) }
     }
 
     pub(super) async fn digest_at(&self, member: &Channel, revision: Revision) -> Result<Option<u64>> {
@@ -264,6 +276,18 @@ impl Backup<'_> {
         let lineage = if found.is_switch { &found.origin.identity.lineage } else { &identity.lineage };
         let writer = backup::Writer { lineage, owner: options.owner, revision, has_last_change };
         let mut decision = backup::admit(&found.branches, &writer);
+        if options.finish && own.written().0 > 0 {
+            // Leases and v2 keys have no revisions, so only the leaders show that those of the member are older.
+            let is_behind = trail.is_some_and(|((trail, _), history)| !trail.has_leader_of(history));
+            ensure!(!is_behind && decision != Err(Refusal::WentBack), Overtaken);
+            // The member may have been cut off for long. A write would make its cluster look alive beside a successor.
+            let is_later = |other: &Branch| other.lineage.id != lineage.id && other.began >= own.written().0;
+            ensure!(
+                !found.branches.iter().any(is_later),
+                "another cluster has begun to write to {} since the last write of this one",
+                self.store.location
+            );
+        }
         let mut continues = !found.is_switch;
         // The ID of a cluster follows from its flags, so it proves less than a lineage.
         let has_only_id = identity.is_etcd || found.is_switch;

@@ -72,7 +72,7 @@ impl Session<'_> {
     }
 
     /// In a full place, only the upkeep can make room for the last records.
-    async fn flush_with_upkeep(&self) {
+    pub async fn flush_with_upkeep(&self) {
         tokio::select! {
             () = self.flush() => {}
             _ = Box::pin(self.upkeep_regularly()) => self.flush().await,
@@ -97,7 +97,7 @@ impl Session<'_> {
         }
     }
 
-    async fn follow(&self, mut watch: Watch) -> Result<Infallible> {
+    pub async fn follow(&self, mut watch: Watch) -> Result<Infallible> {
         loop {
             self.until(|recorder| recorder.unsent_bytes < UNSENT_BYTES_MAX).await;
             let events = watch.next().await;
@@ -112,7 +112,7 @@ impl Session<'_> {
         }
     }
 
-    async fn flush_regularly(&self) -> Result<Infallible> {
+    pub async fn flush_regularly(&self) -> Result<Infallible> {
         loop {
             let next = Instant::now() + self.backup.options.sync_interval.clamp(POLL, CHECK_INTERVAL);
             if self.backup.is_stopping.get() || !self.recorder.borrow().may_wait(Clock.now().wall) {
@@ -185,9 +185,9 @@ impl Session<'_> {
     }
 
     /// Records a sample, and confirms that the backup is current.
-    async fn check(&self, round: usize) -> Result<()> {
+    pub async fn check(&self, round: usize) -> Result<()> {
         let asked = Clock.now().wall;
-        let stamp = self.recorder.borrow().time_at(asked);
+        let stamp = self.backup.stamp_of_read(&self.recorder.borrow(), asked);
         let is_etcd = self.writer.origin.identity.is_etcd;
         let (seen, status) = self.look().await?;
         let has_peers = self.backup.ask(&self.member, ANSWER_LIMIT, cluster::has_peers).await?;
@@ -201,9 +201,14 @@ impl Session<'_> {
         self.until(|recorder| recorder.last >= revision).await;
         // Only a snapshot has the users of etcd.
         if !is_etcd || self.snapshot.get().is_some_and(|snapshot| snapshot.base.status == status) {
-            self.recorder
-                .borrow_mut()
-                .confirm(Confirmation { time: asked, revision: seen }, Clock.now().wall);
+            let mut recorder = self.recorder.borrow_mut();
+            // A stopping member repeats the last confirmation, because the trail is stored only with a record.
+            let moment = if self.backup.options.finish {
+                recorder.tip.confirmed
+            } else {
+                Confirmation { time: asked, revision: seen }
+            };
+            recorder.confirm(moment, Clock.now().wall);
         }
         Ok(())
     }
