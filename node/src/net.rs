@@ -1,5 +1,6 @@
 //! Connections: of clients, between members, and TLS for both.
 
+pub mod http_client;
 pub mod listen;
 pub mod page;
 pub(crate) mod resolver;
@@ -12,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
-/// A connection with a member, without or with TLS.
+/// A connection with a member or a bucket, without or with TLS.
 pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// A socket for both IP versions reports an IPv4 client as `::ffff:a.b.c.d`. This returns the IPv4 address.

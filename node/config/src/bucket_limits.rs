@@ -12,8 +12,8 @@ pub const PIECES_AT_ONCE: usize = 4;
 pub const REQUESTS_AT_ONCE: usize = 16;
 /// Retries of one request, before its error is reported.
 pub const RETRIES: usize = 3;
-/// Time limit for a request with its whole response.
-pub const REQUEST_LIMIT: Duration = Duration::from_secs(30);
+/// A request fails if it neither sends nor receives data for this time.
+pub const BUCKET_STALL: Duration = Duration::from_secs(30);
 /// Time that a stopping leader has to save the last writes. Docker kills a process 10 seconds after SIGTERM.
 pub const FINISH_LIMIT: Duration = Duration::from_secs(8);
 /// A larger object is an error.

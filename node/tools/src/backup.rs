@@ -74,8 +74,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const SESSION_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Interval at which a task checks the progress of another task.
 const POLL: Duration = Duration::from_millis(50);
-/// Time limit for a request that may read much data.
-const READ_LIMIT: Duration = Duration::from_secs(600);
 /// Time that a stopping backup has to save everything up to the signal.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 

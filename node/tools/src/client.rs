@@ -30,6 +30,8 @@ use std::{cell::Cell, ops::Deref, rc::Rc, time::Duration};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
+/// Time limit for the next message of a response that may be long. The member may have to read much data for it.
+pub const READ_LIMIT: Duration = Duration::from_secs(600);
 const DAY_S: u64 = 86_400;
 
 #[derive(Args, Clone, Debug)]

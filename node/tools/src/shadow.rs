@@ -50,8 +50,6 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(60);
 const FIRST_COMPARISON: Duration = Duration::from_secs(60);
 /// The pauses after a gap or a failed download. Each snapshot costs etcd a read of all keys.
 const RETRY: Backoff = Backoff::new(STATUS_INTERVAL, Duration::from_secs(300));
-/// The time limit of a download.
-const DOWNLOAD_PATIENCE: Duration = Duration::from_secs(600);
 /// The free space that stays beside the room for a defragmentation of etcd: a tenth of the disk, up to this.
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 const NICENESS: i32 = 19;
@@ -291,8 +289,7 @@ impl<'a> Session<'a> {
                 timeout(ANSWER_LIMIT, client.ask_member(member, newest_revision))
                     .await
                     .context("etcd has no leader")??;
-                let received = receive(client, member, None, &path, None, &|_, _| {});
-                timeout(DOWNLOAD_PATIENCE, received).await.context("the download takes too long")?
+                receive(client, member, None, &path, None, &|_, _| {}).await
             };
             match save.await.map_err(flatten_status) {
                 Ok(_) if self.find_member(identity).await?.is_some() => {

@@ -19,7 +19,8 @@ use std::{
 
 /// A connection never waits for this much memory for responses, as it has its own buffers anyway.
 pub(crate) const CONNECTION_RESPONSE_BYTES: usize = 128 << 10;
-/// A response may stall for this many timeouts while its client reads others on the same connection.
+/// A response may stall for this many timeouts while its client reads others on the same connection, or if it is a
+/// snapshot.
 const BUSY_TIMEOUTS: u32 = 20;
 const CLIENT_DOES_NOT_READ: &str = "the client does not read the response to its request";
 
@@ -76,6 +77,15 @@ impl Limits {
 }
 
 impl ResponsePermit {
+    /// For a piece of a snapshot. A backup reads no more while it uploads the earlier pieces, which takes minutes on a
+    /// slow link. The piece still loses its memory early if other responses wait for it.
+    pub fn of_snapshot(mut self) -> Self {
+        if let Some(held) = self.0.as_mut().and_then(Arc::get_mut) {
+            held.timeout = held.timeout.saturating_mul(BUSY_TIMEOUTS);
+        }
+        self
+    }
+
     /// Keeps the memory reserved until `bytes` are dropped. From now on, a client that stops reading loses its
     /// connection, which is the only way to make the transport release them.
     pub fn attach(&self, bytes: Bytes) -> Bytes {

@@ -175,8 +175,9 @@ async fn begin_to_read(
     message: impl Message,
 ) -> (Bytes, ResponseBody) {
     let bytes = Bytes::from([&[0, 0, 0, 0][..], &message.encode_length_delimited_to_vec()].concat());
-    let request =
-        http::Request::post(format!("/etcdserverpb.KV/{method}")).header("content-type", "application/grpc");
+    let service = if method == "Snapshot" { "Maintenance" } else { "KV" };
+    let request = http::Request::post(format!("/etcdserverpb.{service}/{method}"))
+        .header("content-type", "application/grpc");
     let request = request.extension(connection.clone()).body(tonic::body::Body::new(Unfinished(vec![bytes])));
     let mut body = tower::ServiceExt::oneshot(routes, request.unwrap()).await.unwrap().into_body();
     // The frame holds the memory of its slice. It begins with the five bytes before a message.
@@ -235,6 +236,18 @@ async fn a_response_that_has_begun_survives_a_compaction() {
     let message = [first, rest.collect().await.unwrap().to_bytes()].concat();
     let deleted = pb::DeleteRangeResponse::decode(&message[..]).unwrap().prev_kvs;
     assert_eq!(deleted.iter().map(|kv| kv.value.len()).collect::<Vec<_>>(), [1 << 20; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reader_of_a_snapshot_may_pause_for_minutes() {
+    let (local, server_context) = with_little_memory().await;
+    let connection = server_context.connect(Origin::default());
+    let routes = grpc_routes(local, &server_context);
+    let (_first, mut rest) = begin_to_read(routes, &connection, "Snapshot", pb::SnapshotRequest {}).await;
+    let _held = rest.frame().await;
+    let mut closed = std::future::poll_fn(|context| connection.poll_close(context));
+    assert!(tokio::time::timeout(Duration::from_secs(300), &mut closed).await.is_err());
+    assert!(tokio::time::timeout(HOUR, closed).await.is_ok());
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Begins a session: collects the facts for [`backup::admit`], and carries out its decision.
 
 use super::{
-    Backup, READ_LIMIT,
+    Backup,
     cluster::{self, Identity, Watch},
     finish::Overtaken,
     history::History,
@@ -12,7 +12,7 @@ use super::{
     store::{Origin, Store, Tip, Writer, damage_of},
 };
 use crate::{
-    client::{ANSWER_LIMIT, Channel, member_status, read_despite_alarm, requests::every_key},
+    client::{ANSWER_LIMIT, Channel, READ_LIMIT, member_status, read_despite_alarm, requests::every_key},
     output::report,
 };
 use anyhow::{Result, ensure};

@@ -4,7 +4,8 @@
 use super::recorder::digest;
 use crate::{
     client::{
-        ANSWER_LIMIT, Channel, Client, leases, member_status, newest_revision, read_despite_alarm,
+        ANSWER_LIMIT, Channel, Client, READ_LIMIT, leases, member_status, newest_revision,
+        read_despite_alarm,
         requests::{every_key, only},
         watch::{converted, rows_by_revision},
     },
@@ -13,7 +14,10 @@ use crate::{
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use futures::future::join_all;
-use quorate_client::{proto::etcdserverpb::WatchCreateRequest, transport::WatchStream};
+use quorate_client::{
+    proto::etcdserverpb::WatchCreateRequest,
+    transport::{WatchStream, within},
+};
 use quorate_core::{
     cluster::lineage::Lineage,
     history::Outline,
@@ -152,7 +156,7 @@ pub async fn unversioned(
     if is_etcd {
         let rounds = known.leases.len() / REREAD_LEASES + 1;
         found.leases.retain(|id, _| xxh3_64(&id.0.to_le_bytes()) as usize % rounds != round % rounds);
-        found.leases = leases(&member, &found.leases).await?;
+        found.leases = within(READ_LIMIT, leases(&member, &found.leases)).await?;
         return Ok(found);
     }
     let with_users = status != known.status;
@@ -163,13 +167,13 @@ pub async fn unversioned(
         with_history: true,
         known_quota_revision: known.quota_revision,
     };
-    let mut pieces =
-        BackupClient::new(member).max_decoding_message_size(usize::MAX).content(request).await?.into_inner();
-    let head = pieces.message().await?.unwrap_or_default();
+    let mut client = BackupClient::new(member).max_decoding_message_size(usize::MAX);
+    let mut pieces = within(READ_LIMIT, client.content(request)).await?.into_inner();
+    let head = within(READ_LIMIT, pieces.message()).await?.unwrap_or_default();
     let mut v2_rows = BTreeMap::new();
     found.history = serde_json::from_slice(&head.history).ok();
     found.leases.clear();
-    while let Some(piece) = pieces.message().await? {
+    while let Some(piece) = within(READ_LIMIT, pieces.message()).await? {
         found.leases.extend(piece.leases.into_iter().map(|lease| (LeaseId(lease.id), lease.ttl)));
         v2_rows.extend(piece.rows.into_iter().map(|row| (row.key, row.value)));
     }

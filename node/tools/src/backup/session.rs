@@ -1,7 +1,7 @@
 //! The tasks of a backup while it follows one member.
 
 use super::{
-    Backup, PAUSE, POLL, READ_LIMIT, Rejected,
+    Backup, PAUSE, POLL, Rejected,
     cluster::{self, Unversioned, Watch},
     metrics::Task,
     name::{Name, Snapshot},
@@ -194,7 +194,8 @@ impl Session<'_> {
         self.recorder.borrow_mut().tip.has_peers = has_peers;
         let known = self.recorder.borrow().known.clone();
         let read = async |member| cluster::unversioned(member, is_etcd, &known, status, round).await;
-        let found = self.backup.ask(&self.member, READ_LIMIT, read).await?;
+        // The v2 tree may be large, so only each of its pieces has a time limit.
+        let found = self.backup.ask(&self.member, Duration::MAX, read).await?;
         let revision = self.revision().await?;
         self.recorder.borrow_mut().note_history(found.history.as_ref(), stamp, Clock.now().wall);
         self.recorder.borrow_mut().sample(found, Confirmation { time: Clock.now().wall, revision });

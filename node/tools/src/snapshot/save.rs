@@ -2,13 +2,14 @@
 
 use crate::{
     backup::cluster::is_encrypted,
-    client::{Channel, Client, Connection},
+    client::{Channel, Client, Connection, READ_LIMIT},
     offline::{Source, export::export},
     output::{print_line, report},
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use aws_lc_rs::digest::{self, SHA256};
 use clap::Args;
+use quorate_client::transport::within;
 use quorate_etcd::{DIGEST_BYTES, EtcdState, Versions};
 use quorate_node::{
     import::{self, DatabaseFile},
@@ -187,12 +188,12 @@ pub async fn stream(
         }
         Ok::<_, Status>(MaintenanceClient::new(channel).snapshot(request).await?.into_inner())
     };
-    let mut messages = client.ask_member(member, request).await?;
+    let mut messages = within(READ_LIMIT, Box::pin(client.ask_member(member, request))).await?;
     let mut digest = digest::Context::new(&SHA256);
     let mut tail = Vec::new();
     let mut version = String::new();
     let mut received = 0;
-    while let Some(message) = messages.message().await? {
+    while let Some(message) = within(READ_LIMIT, messages.message()).await? {
         received += message.blob.len() as u64;
         progress(received, message.remaining_bytes);
         version = message.version;

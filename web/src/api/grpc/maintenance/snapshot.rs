@@ -118,8 +118,8 @@ impl<B: Backend> SnapshotSender<B> {
         };
         (self.walk, self.piece) =
             self.service.read(Arc::clone(&self.view), u64::MAX, &self.call, advance).await?;
-        self.permit =
-            self.service.server.limits().count_response(self.call.connection.as_ref(), self.piece.len());
+        let limits = self.service.server.limits();
+        self.permit = limits.count_response(self.call.connection.as_ref(), self.piece.len()).of_snapshot();
         Ok(())
     }
 }
