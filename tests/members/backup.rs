@@ -366,3 +366,24 @@ async fn a_leader_stops_although_its_bucket_does_not_answer() -> Result<()> {
     assert_contains(&member.log_text()?, &["may lack the last writes", "has not finished within"]);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_disabled_metadata_service_is_not_asked_for_credentials() -> Result<()> {
+    let service = TcpListener::bind("127.0.0.1:0")?;
+    service.set_nonblocking(true)?;
+    let url = format!("http://{}", service.local_addr()?);
+    let status = |is_disabled| {
+        let mut command = Command::new(programs::quorate()?);
+        command.env_clear().envs([("AWS_ENDPOINT_URL", &url), ("AWS_METADATA_ENDPOINT", &url)]);
+        command.env("AWS_EC2_METADATA_DISABLED", is_disabled).args([
+            "snapshot",
+            "status",
+            "s3://backups/one",
+        ]);
+        Process::spawn(&mut command)
+    };
+    status("True")?.wait_failure(&["AWS_EC2_METADATA_DISABLED", "set AWS_ACCESS_KEY_ID"]).await?;
+    assert!(service.accept().is_err(), "the command has connected");
+    let _asking = status("false")?;
+    eventually("the service is asked", async || Ok(service.accept().is_ok())).await
+}

@@ -91,6 +91,9 @@ impl Place {
         if !is_optional && builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_none() {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
+        if env::var("AWS_EC2_METADATA_DISABLED").is_ok_and(|value| value.eq_ignore_ascii_case("true")) {
+            builder = builder.with_metadata_endpoint(connector::NO_METADATA);
+        }
         let store = builder
             .with_bucket_name(name)
             // Some servers lack it, and each call deletes a single object anyway.
@@ -337,6 +340,7 @@ impl Bucket {
             _ if cause.contains("x-amz-checksum") && !cause.contains("Object Lock") => {
                 "if the server knows no checksums, set AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
             }
+            _ if cause == connector::NO_CREDENTIALS => "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             "RequestTimeTooSkewed" => "correct the clock of this machine",
             code if code.contains("Quota") || code.contains("Full") => "give the bucket more space",
             _ if cause.contains("certificate") => {

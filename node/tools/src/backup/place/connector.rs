@@ -15,6 +15,13 @@ use quorate_config::bucket_limits::BUCKET_STALL;
 use quorate_node::net::{http_client, tls::client_trusting};
 use std::env;
 
+/// The library has no switch for the metadata service of the machine. So it gets this address for the service, and the
+/// client rejects it without a connection.
+pub const NO_METADATA: &str = "disabled://metadata";
+/// The error for that address.
+pub const NO_CREDENTIALS: &str =
+    "no credentials are set, and AWS_EC2_METADATA_DISABLED excludes the role of the machine";
+
 #[derive(Clone, Debug)]
 pub struct Connector(http_client::HttpClient<HttpRequestBody>);
 
@@ -41,6 +48,9 @@ impl HttpService for Connector {
         Self: 'call,
     {
         Box::pin(async move {
+            if request.uri().to_string().starts_with(NO_METADATA) {
+                return Err(HttpError::new_boxed(HttpErrorKind::InvalidRequest, NO_CREDENTIALS.into()));
+            }
             // The library repeats each request after this kind of error. That is safe, because objects never change.
             let response = self.0.send(request, |error| HttpError::new_boxed(HttpErrorKind::Request, error));
             Ok(response.await?.map(HttpResponseBody::new))
