@@ -387,3 +387,21 @@ async fn a_disabled_metadata_service_is_not_asked_for_credentials() -> Result<()
     let _asking = status("false")?;
     eventually("the service is asked", async || Ok(service.accept().is_ok())).await
 }
+
+#[tokio::test]
+async fn a_restore_waits_for_late_uploads_and_includes_them() -> Result<()> {
+    let mut cluster = start_with_backup(1).await?;
+    let mut successor = cluster.new_member("successor")?;
+    // The same flags describe the same cluster.
+    for flag in ["--name", "--initial-cluster", "--initial-advertise-peer-urls"] {
+        successor.set(flag, cluster.members[0].option(flag).context(flag)?);
+    }
+    successor.set("--restore-from", &cluster.path("backup"));
+    successor.spawn()?;
+    successor.wait_logged(&["the backup is still growing"]).await?;
+    cluster.set("k", "late").await?;
+    cluster.members[0].stop().await?;
+    successor.wait_ready().await?;
+    assert_eq!(successor.client.value("k").await?, "late");
+    Ok(())
+}

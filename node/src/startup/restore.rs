@@ -36,6 +36,11 @@ pub struct Request<'a> {
 }
 
 impl Request<'_> {
+    /// Logs a warning that cannot wait for the end of the restore.
+    pub fn warn(&self, warning: &str) {
+        tracing::warn!(target: "quorate", from = %self.location.display(), "{warning}");
+    }
+
     /// Checks that a backup of this revision may replace the present data.
     ///
     /// # Errors

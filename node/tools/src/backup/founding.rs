@@ -21,11 +21,20 @@ use quorate_core::{
 };
 use quorate_etcd::Destination;
 use quorate_node::{import::LogToContinue, startup::restore::Request};
-use std::{path::Path, slice, sync::Arc, thread, time::Duration};
+use std::{
+    path::Path,
+    slice,
+    sync::Arc,
+    thread,
+    time::{Duration, Instant},
+};
 
 /// A running backup writes about once a second. After this time without a write, it counts as ended. That of an idle
 /// cluster also gets the time that its last object covers.
 const QUIET_TIME: Duration = Duration::from_secs(3);
+/// The last uploads of a lost cluster may arrive late. A backup that grows for longer than this has a running cluster.
+/// The wait must end, because a forgotten copy would otherwise replace that cluster at its next restart.
+const QUIET_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Writes the data of a backup to the empty data directory of a member. Returns its revision, and warnings.
 ///
@@ -110,16 +119,35 @@ fn list(request: &Request<'_>, location: &Path) -> Result<(Arc<Store>, Vec<Histo
 }
 
 fn open_backup(request: &Request<'_>) -> Result<(Source, Vec<Branch>)> {
-    let settings = request.settings;
-    let at = settings.restore_at.as_deref();
-    let owner = Some(request.founding.cluster);
+    let at = request.settings.restore_at.as_deref();
     ensure!(
         !at.is_some_and(|at| at.ends_with("ago")),
         "--restore-at must be equal for all members: give a fixed time"
     );
     let moment = at.map_or(Ok(Moment::Newest), Moment::parse).context("--restore-at is invalid")?;
-    let (store, histories) = list(request, request.location)?;
-    let source = select(Need::Everything, &store, &histories, moment, owner);
+    let (store, mut histories) = list(request, request.location)?;
+    let (mut source, is_own) = choose(request, &store, &histories, moment)?;
+    // A copy with the flags of a running cluster would supersede it. Several members would restore different data.
+    let needs_quiet = is_own || at.is_none() && request.founding.members.len() > 1;
+    if needs_quiet && request.running.is_none() && wait_until_quiet(request, &store, &mut histories, &source)?
+    {
+        (source, _) = choose(request, &store, &histories, moment)?;
+    }
+    Ok((source, store.branches(&histories)?))
+}
+
+/// Opens the moment, and checks that this member may start from it. Also returns whether it has the flags of the saved
+/// cluster.
+fn choose(
+    request: &Request<'_>,
+    store: &Arc<Store>,
+    histories: &[History],
+    moment: Moment,
+) -> Result<(Source, bool)> {
+    let settings = request.settings;
+    let at = settings.restore_at.as_deref();
+    let owner = Some(request.founding.cluster);
+    let source = select(Need::Everything, store, histories, moment, owner);
     let source = source.map_err(|error| anyhow!(format!("{error:#}").replace("--at ", "--restore-at ")))?;
     // A backup in an earlier format has none.
     let history = histories.iter().rfind(|history| Some(history.folder.lineage) == source.branch.lineage.id);
@@ -137,7 +165,7 @@ fn open_backup(request: &Request<'_>) -> Result<(Source, Vec<Branch>)> {
     if !settings.restore_without_login && request.running.is_none() && !source.state.auth().is_enabled() {
         const REMEDY: &str = "add --users-file, or --restore-without-login to serve all clients";
         let newest = at.map(|_| {
-            select(Need::Everything, &store, history.map_or(&[], slice::from_ref), Moment::Newest, owner)
+            select(Need::Everything, store, history.map_or(&[], slice::from_ref), Moment::Newest, owner)
         });
         let newest =
             newest.transpose().with_context(|| format!("cannot check for a later login ({REMEDY})"))?;
@@ -147,22 +175,47 @@ fn open_backup(request: &Request<'_>) -> Result<(Source, Vec<Branch>)> {
             "the restored data needs no login, but the saved cluster may have enabled authentication later: {REMEDY}"
         );
     }
-    // A copy with the flags of a running cluster would supersede it. Several members would restore different data.
-    let needs_quiet = is_own || at.is_none() && request.founding.members.len() > 1;
-    if needs_quiet && request.running.is_none() {
-        let last = history.and_then(|history| history.changes.iter().max_by_key(|segment| segment.until));
+    Ok((source, is_own))
+}
+
+/// Waits until nothing more is written to the lineage of the source. Returns whether it has grown, and updates its
+/// folders in `histories`. Other lineages stay as they are, because the other founders may begin a new one meanwhile.
+fn wait_until_quiet(
+    request: &Request<'_>,
+    store: &Store,
+    histories: &mut Vec<History>,
+    source: &Source,
+) -> Result<bool> {
+    let is_own = |history: &History| Some(history.folder.lineage) == source.branch.lineage.id;
+    let end = |all: &[History]| {
+        let own = || all.iter().filter(|history| is_own(history));
+        (own().map(History::written).max(), own().map(History::last).max())
+    };
+    let began = Instant::now();
+    let mut has_grown = false;
+    loop {
+        let segments =
+            histories.iter().filter(|history| is_own(history)).flat_map(|history| &history.changes);
+        let last = segments.max_by_key(|segment| segment.until);
         let span_ms = last.map_or(0, |last| last.until.0.saturating_sub(last.from.0).min(IDLE_SPAN_MS));
         thread::sleep(QUIET_TIME + Duration::from_millis(span_ms));
-        let has_grown = |now: &Branch| {
-            now.lineage.id == source.branch.lineage.id
-                && now.began == source.branch.began
-                && now.written > source.branch.written
-        };
+        let listed = store.histories()?;
+        if end(&listed) == end(histories) {
+            return Ok(has_grown);
+        }
         ensure!(
-            !store.branches(&store.histories()?)?.iter().any(has_grown),
+            began.elapsed() < QUIET_PATIENCE,
             "a running cluster still writes to this backup: stop it. For a drill, set another \
              --initial-cluster-token and --restore-at"
         );
+        if !std::mem::replace(&mut has_grown, true) {
+            request.warn(&format!(
+                "the backup is still growing, so the restore waits for up to {QUIET_PATIENCE:?} until it is quiet. If \
+                 the saved cluster still runs and must continue, stop this member"
+            ));
+        }
+        histories.retain(|history| !is_own(history));
+        histories.extend(listed.into_iter().filter(is_own));
+        histories.sort_by_key(|history| history.folder);
     }
-    Ok((source, store.branches(&histories)?))
 }
