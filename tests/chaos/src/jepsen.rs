@@ -6,11 +6,13 @@ use quorate_checker::{
     BadLine,
     history::{Access, ClientId, Nanos, OpId, Outcome, Record, Refused, Request, Response},
 };
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 /// The logger that prints operations. Other loggers write into the same file.
 const LOGGERS: [&str; 2] = ["jepsen.util", "jepsen.print"];
 const TYPES: [&str; 4] = [":invoke", ":ok", ":fail", ":info"];
+const NO_REGISTER: &str =
+    "this is not a register's history. Only registers with :read, :write and :cas can be checked";
 /// Bounds the depth of one value, because it is dropped and printed recursively.
 const COLLECTIONS_MAX: usize = 2_000;
 
@@ -62,6 +64,7 @@ pub fn parse(text: &str, reading: Reading) -> Result<Vec<Record>> {
         history.last_op > 0,
         "line 1: the file has no operation; expected a line that begins with {{\"History\", Jepsen's EDN, or its log lines"
     );
+    history.require_written_kinds()?;
     Ok(history.records)
 }
 
@@ -176,6 +179,17 @@ fn content(value: &Edn<'_>) -> Option<String> {
     (*value != Edn::Nil).then(|| value.to_string())
 }
 
+/// The kind of a collection. Vectors and lists are equal in Clojure.
+fn collection(value: &Edn<'_>) -> Option<&'static str> {
+    match value {
+        Edn::Map(_) => Some("map"),
+        Edn::Set(_) => Some("set"),
+        Edn::Vector(_) | Edn::List(_) => Some("list"),
+        Edn::Tagged(_, inner) => collection(inner),
+        _ => None,
+    }
+}
+
 #[derive(Default)]
 struct History<'a> {
     has_keys: bool,
@@ -184,6 +198,10 @@ struct History<'a> {
     last_op: OpId,
     /// The call of each process that has not ended yet.
     open: HashMap<ClientId, (OpId, &'a Line<'a>)>,
+    /// The kinds of collections that calls write.
+    written_kinds: HashSet<&'static str>,
+    /// The line of the first read of each kind of collection.
+    read_kinds: HashMap<&'static str, usize>,
 }
 
 impl<'a> History<'a> {
@@ -219,6 +237,17 @@ impl<'a> History<'a> {
         Ok(())
     }
 
+    /// Other workloads also have the function `:read`, such as a bank, whose reads return all accounts. For a register,
+    /// such a read would be a violation, because nobody has written its value.
+    fn require_written_kinds(&self) -> Result<(), BadLine> {
+        let unwritten = self.read_kinds.iter().filter(|(kind, _)| !self.written_kinds.contains(*kind));
+        unwritten.min_by_key(|(_, line)| **line).map_or(Ok(()), |(kind, line)| {
+            Err(at_line(*line)(anyhow!(
+                "a read returns a {kind}, but no operation writes one: {NO_REGISTER}"
+            )))
+        })
+    }
+
     /// The name of the register, and the value without the key.
     fn split(&self, value: &'a Edn<'a>) -> Result<(String, &'a Edn<'a>)> {
         if !self.has_keys {
@@ -229,23 +258,27 @@ impl<'a> History<'a> {
         Ok((format!("register {key}"), value))
     }
 
-    fn request(&self, line: &'a Line<'a>) -> Result<Request> {
+    fn request(&mut self, line: &'a Line<'a>) -> Result<Request> {
         let (name, value) = self.split(&line.value)?;
         let access = match keyword(&line.function) {
             "read" => Access::Read,
-            "write" => Access::Write(content(value)),
+            "write" => {
+                self.written_kinds.extend(collection(value));
+                Access::Write(content(value))
+            }
             "cas" => {
                 let values = pair(value)
                     .with_context(|| format!("the value of :cas is {value}, but must be [FROM TO]"));
-                let [from, to] = values?.map(content);
-                Access::Swap { from, to }
+                let [from, to] = values?;
+                self.written_kinds.extend(collection(to));
+                Access::Swap { from: content(from), to: content(to) }
             }
-            _ => bail!("the function is {}, but a register has only :read, :write and :cas", line.function),
+            _ => bail!("the function is {}: {NO_REGISTER}", line.function),
         };
         Ok(Request::Register { name, access })
     }
 
-    fn outcome(&self, call: &Line<'a>, end: &'a Line<'a>) -> Result<Outcome> {
+    fn outcome(&mut self, call: &Line<'a>, end: &'a Line<'a>) -> Result<Outcome> {
         ensure!(
             call.function == end.function,
             "this line ends {}, but line {} has invoked {}",
@@ -255,7 +288,13 @@ impl<'a> History<'a> {
         );
         let response = match (keyword(&end.kind), keyword(&end.function)) {
             ("info", _) => return Ok(Outcome::Unknown),
-            ("ok", "read") => Response::Read(content(self.split(&end.value)?.1)),
+            ("ok", "read") => {
+                let (_, value) = self.split(&end.value)?;
+                if let Some(kind) = collection(value) {
+                    self.read_kinds.entry(kind).or_insert(end.number);
+                }
+                Response::Read(content(value))
+            }
             ("ok", _) if end.value == call.value || end.value == Edn::Nil => Response::Written(true),
             ("ok", _) => {
                 bail!("the value is {}, but line {} has invoked {}", end.value, call.number, call.value)
@@ -314,6 +353,24 @@ mod tests {
             "0 :invoke :write [7 1]\n0 :ok :write [7 1]\n0 :invoke :read [K nil]\n0 :ok :read [K nil]";
         assert!(is_valid(&history.replace('K', "8")));
         assert!(!is_valid(&history.replace('K', "7")));
+    }
+
+    #[test]
+    fn the_history_of_another_workload_is_no_violation() {
+        let read = |value| format!("0 :invoke :read nil\n0 :ok :read {value}");
+        for text in [
+            read("{0 10, 1 20}"),
+            read("[10 20]"),
+            read("#{1 2}"),
+            format!("1 :invoke :write 5\n1 :ok :write 5\n{}", read("{0 5}")),
+            format!("{}\n0 :invoke :transfer {{:from 0, :to 1, :amount 5}}", read("{0 10, 1 20}")),
+        ] {
+            let error = parse(&text).expect_err(&text).to_string();
+            assert!(error.contains("not a register's history"), "{error}");
+        }
+        let written = "1 :invoke :write {0 5}\n1 :ok :write {0 5}";
+        assert!(is_valid(&format!("{written}\n{}", read("{0 5}"))));
+        assert!(!is_valid(&format!("{written}\n{}", read("{0 6}"))));
     }
 
     #[test]
