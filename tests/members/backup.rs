@@ -2,7 +2,7 @@
 
 use harness::{
     authority::Authority,
-    backup::{Backup, NO_VERIFICATION, restore, save, wait_saved_by, wipe},
+    backup::{Backup, NO_VERIFICATION, restore, restore_command, save, wait_saved_by, wipe},
     content, files,
     prelude::*,
     secured::{Secured, prepare_peers},
@@ -148,9 +148,15 @@ async fn a_backup_notices_that_authentication_is_enabled() -> Result<()> {
     let choices = backup.restore(&cluster, "1").await.expect_err("revision 1 has two contents").to_string();
     let points: Vec<_> = choices.split(' ').filter(|word| word.starts_with("1@")).collect();
     assert_eq!(points.len(), 2, "{choices}");
-    for (point, is_open) in points.into_iter().zip([true, false]) {
-        assert_eq!(backup.restore(&cluster, point).await?.client.get("k").await.is_ok(), is_open);
-    }
+    assert!(backup.restore(&cluster, points[1]).await?.client.get("k").await.is_err());
+
+    let refusal = backup.restore(&cluster, points[0]).await.expect_err("the moment needs no login");
+    assert_contains(&refusal.to_string(), &["may have enabled authentication", "--restore-without-login"]);
+    let mut open = cluster.new_member("open")?;
+    let mut restore = restore_command(&open.binary, &backup.directory, &open);
+    programs::output(restore.args(["--at", points[0], "--restore-without-login"]))?;
+    open.start().await?;
+    open.client.get("k").await?;
     Ok(())
 }
 
@@ -403,5 +409,32 @@ async fn a_restore_waits_for_late_uploads_and_includes_them() -> Result<()> {
     cluster.members[0].stop().await?;
     successor.wait_ready().await?;
     assert_eq!(successor.client.value("k").await?, "late");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_moment_before_the_login_of_a_successor_is_restored_only_on_request() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Quorate, 1, &[FAST_LOGINS]).await?;
+    cluster.members[0].unset("--encryption-key-file");
+    let backup = Backup::new(cluster.path("backup"));
+    let save_once = |member: &Member, flags: &[&str]| {
+        let once =
+            ["--endpoints", &member.client.address, "backup", "--once", "--unencrypted", NO_VERIFICATION];
+        let mut command = Command::new(&member.binary);
+        command.env("XDG_STATE_HOME", cluster.path("state")).args(flags).args(once);
+        programs::output(command.args(["--to", &backup.directory]))
+    };
+    cluster.set("k", "open").await?;
+    save_once(&cluster.members[0], &[])?;
+    let successor = backup.restore(&cluster, "2").await?;
+    successor.client.compact(successor.client.set("k", "later").await?).await?;
+    users::enable(&successor.client).await?;
+    save_once(&successor, &["--user", &format!("root:{PASSWORD}")])?;
+    let member = cluster.new_member("open")?;
+    let refusal = programs::output(restore_command(&member.binary, &backup.directory, &member).arg("--at=2"));
+    assert_contains(
+        &refusal.expect_err("the successor has a login").to_string(),
+        &["--restore-without-login"],
+    );
     Ok(())
 }

@@ -18,6 +18,7 @@ mod finish;
 pub mod founding;
 pub mod history;
 mod keys;
+pub mod login;
 mod metrics;
 pub mod moment;
 pub mod name;

@@ -180,7 +180,12 @@ impl Life {
     async fn restore(&mut self) -> Result<(Member, Model)> {
         let (time, revision, model) =
             self.moments.remove(self.random.below(self.moments.len() as u64).try_into()?);
-        let member = self.backup.restore(&self.cluster, &time).await?;
+        let mut member = self.cluster.new_member(&format!("at-{}", time.replace(':', "-")))?;
+        member.binary = programs::quorate()?;
+        let mut restore = harness::backup::restore_command(&member.binary, &self.backup.directory, &member);
+        // Authentication may have been enabled after the moment.
+        programs::output(restore.args(["--at", &time, "--restore-without-login"]))?;
+        member.start().await?;
         let found = (root(&member.client).await.revision().await?, Model::read(&member.client).await?);
         assert_eq!(found, (revision, model), "at {time}");
         Ok((member, found.1))

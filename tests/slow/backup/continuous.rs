@@ -238,7 +238,12 @@ async fn a_backup_that_was_locked_out_restores_no_open_cluster() -> Result<()> {
     let refusal = restore(&programs::quorate()?, &backup.directory, &cluster.new_member("newest")?);
     let refusal = refusal.expect_err("the users are unknown").to_string();
     assert_contains(&refusal, &["Authentication may have been enabled"]);
-    backup.restore(&cluster, refusal.rsplit(' ').next().context("no restore point")?).await.map(drop)
+    let (_, flags) = refusal.trim().rsplit_once("use ").context("no advice")?;
+    let mut member = cluster.new_member("earlier")?;
+    programs::output(
+        harness::backup::restore_command(&member.binary, &backup.directory, &member).args(flags.split(' ')),
+    )?;
+    member.start().await
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 
 use super::{
     history::History,
+    login::drops_login,
     moment::Moment,
     place::Place,
     recorder::IDLE_SPAN_MS,
@@ -23,7 +24,6 @@ use quorate_etcd::Destination;
 use quorate_node::{import::LogToContinue, startup::restore::Request};
 use std::{
     path::Path,
-    slice,
     sync::Arc,
     thread,
     time::{Duration, Instant},
@@ -144,8 +144,6 @@ fn choose(
     histories: &[History],
     moment: Moment,
 ) -> Result<(Source, bool)> {
-    let settings = request.settings;
-    let at = settings.restore_at.as_deref();
     let owner = Some(request.founding.cluster);
     let source = select(Need::Everything, store, histories, moment, owner);
     let source = source.map_err(|error| anyhow!(format!("{error:#}").replace("--at ", "--restore-at ")))?;
@@ -162,17 +160,11 @@ fn choose(
              continue alone after the loss of the others, set another --initial-cluster-token"
         );
     }
-    if !settings.restore_without_login && request.running.is_none() && !source.state.auth().is_enabled() {
-        const REMEDY: &str = "add --users-file, or --restore-without-login to serve all clients";
-        let newest = at.map(|_| {
-            select(Need::Everything, store, history.map_or(&[], slice::from_ref), Moment::Newest, owner)
-        });
-        let newest =
-            newest.transpose().with_context(|| format!("cannot check for a later login ({REMEDY})"))?;
-        let newest = newest.as_ref().unwrap_or(&source);
+    if !request.settings.restore_without_login && request.running.is_none() {
         ensure!(
-            !newest.has_old_users && !newest.state.auth().is_enabled(),
-            "the restored data needs no login, but the saved cluster may have enabled authentication later: {REMEDY}"
+            !drops_login(store, histories, &source, moment)?,
+            "the restored data needs no login, but the saved cluster may have enabled authentication later: add \
+             --users-file, or --restore-without-login to serve all clients"
         );
     }
     Ok((source, is_own))

@@ -49,6 +49,8 @@ pub struct Source {
     pub branch: Branch,
     /// Whether users, roles or alarms had changed, and the backup ended before it could save them.
     pub has_old_users: bool,
+    /// The [`Base::status`] of the users in `state`. 0 without a backup in the present format.
+    pub(super) status: u64,
     /// The damage of the snapshots that were tried first.
     pub avoided: Vec<String>,
 }
@@ -225,6 +227,7 @@ impl Source {
             point: None,
             branch: Branch::default(),
             has_old_users: false,
+            status: 0,
             avoided: Vec::new(),
         }
     }
@@ -325,6 +328,7 @@ impl Source {
             point: Some(Point { revision, snapshot: sampled }),
             branch: reader.store.branch(&reader.history)?,
             has_old_users: content.status != status,
+            status,
             ..Self::new(Data::Backup(Box::new((database, reader.clone(), snapshot.base))), state, revision)
         })
     }

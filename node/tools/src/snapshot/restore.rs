@@ -2,14 +2,16 @@
 
 use crate::{
     backup::{
+        login::drops_login,
         moment::{Moment, show_time},
         selection::Need,
         source::{ENDED_LEASE_TTL_S, RestoredFrom, Source},
+        store::Store,
     },
     new_member::{self, NewMember},
     output::report,
 };
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{ArgAction, Args};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_config::identity::restored_cluster_id;
@@ -29,6 +31,9 @@ pub struct Options {
     /// or the restore point that another restore has printed (default: the newest)
     #[arg(long, value_name = "REVISION|TIME|POINT", value_parser = Moment::parse)]
     at: Option<Moment>,
+    /// Restore data without authentication from a backup, although the saved cluster may have enabled it later
+    #[arg(long)]
+    restore_without_login: bool,
     #[command(flatten)]
     member: new_member::Flags,
     /// Accept a file without a digest, such as a copy of etcd's member/snap/db
@@ -92,9 +97,20 @@ pub fn run(options: &Options) -> Result<()> {
     if let Some(point) =
         point.filter(|point| source.has_old_users && options.at != Some(Moment::Point(*point)))
     {
+        let consent = if source.state.auth().is_enabled() { "" } else { "--restore-without-login " };
         bail!(
             "users, roles or alarms may have changed before this moment, but the backup has not saved them. \
-             Authentication may have been enabled. To restore with the earlier ones, use --at {point}"
+             Authentication may have been enabled. To restore with the earlier ones, use {consent}--at {point}"
+        );
+    }
+    // Only a backup knows what happened after the restored moment.
+    if point.is_some() && !options.restore_without_login && !source.state.auth().is_enabled() {
+        let store = Store::open(&options.file, key_file, &member.data_dir)?;
+        ensure!(
+            !drops_login(&store, &store.histories()?, &source, options.at.unwrap_or(Moment::Newest))?,
+            "the restored data needs no login, but the saved cluster may have enabled authentication later: choose a \
+             later --at, or add --restore-without-login. The members then serve all clients, unless you start them \
+             with --users-file"
         );
     }
     source
