@@ -104,6 +104,32 @@ async fn status_lists_all_members_and_fails_if_one_is_dead() -> Result<()> {
 }
 
 #[tokio::test]
+async fn status_is_critical_if_its_endpoints_belong_to_different_clusters() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &[])?;
+    for name in ["twin", "other"] {
+        cluster.members.push(cluster.new_member(name)?);
+    }
+    // Machines from one template have equal IDs.
+    for flag in ["--name", "--initial-cluster", "--initial-advertise-peer-urls"] {
+        let value = cluster.members[0].option(flag).context(flag)?.to_owned();
+        cluster.members[1].set(flag, &value);
+    }
+    cluster.members[2].arguments.push("--console=false".into());
+    cluster.start_all().await?;
+    let addresses = cluster.addresses();
+    let status = |[one, other]: [usize; 2]| {
+        programs::run_quorate(&["status", "--endpoints", &format!("{},{}", addresses[one], addresses[other])])
+    };
+    for pair in [[0, 1], [0, 2], [2, 0]] {
+        let text = status(pair).expect_err("the clusters differ").to_string();
+        assert_contains(&text, &["Critical: Several clusters", &addresses[pair[1]]]);
+    }
+    let text = status([0, 0]).unwrap_or_else(|warning| warning.to_string());
+    assert!(!text.contains("Several clusters"), "{text}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn commands_with_name_and_password_follow_the_permissions_of_the_user() -> Result<()> {
     let mut cluster = Cluster::start(Server::Quorate, 3, &["--bcrypt-cost=4"]).await?;
     // The status request will require a login.

@@ -54,6 +54,7 @@ interface ClusterMember {
 
 interface Cluster {
   cluster: string;
+  lineage: string | null;
   leader: string | null;
   revision: number;
   compact_revision: number;

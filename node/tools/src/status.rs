@@ -2,6 +2,7 @@
 //! so the command and the console agree.
 
 mod bundle;
+mod endpoints;
 mod overview;
 mod survey;
 
@@ -14,7 +15,6 @@ use crate::{
     output::{self, Format, Outcome, print},
 };
 use clap::Args;
-use futures::future::join_all;
 use overview::{Level, Overview, Verdict};
 use serde_json::json;
 use std::{io::IsTerminal as _, path::PathBuf, process::ExitCode, time::Duration};
@@ -78,23 +78,34 @@ async fn look(connection: &Connection, client: &Client, console: &Console) -> Ov
         leader: None,
         members: Vec::new(),
         quotas: Vec::new(),
+        cluster: None,
+        lineage: None,
     };
-    match console.ask::<Overview>("cluster", &request).await {
-        Ok(first) if first.leader.is_some() || client.members().len() == 1 => first,
-        // The first member may be cut off from a working majority.
-        Ok(first) => {
-            let asked = client.members().iter().map(|(address, _)| console.ask_member::<Overview>(address, "cluster", &request));
-            join_all(asked).await.into_iter().flatten().find(|other| other.leader.is_some()).unwrap_or(first)
-        }
+    let mut overview = match console.ask::<Overview>("cluster", &request).await {
+        Ok(first) => first,
         Err(ConsoleError::Rejected(cause)) => {
-            unknown("rejected", "Request rejected", cause, "Check --user and its password, or --cert and --key.")
+            let next_step = "Check --user and its password, or --cert and --key.";
+            return unknown("rejected", "Request rejected", cause, next_step);
         }
         // A port may also serve only gRPC.
-        Err(error) => survey::ask(connection, client).await.unwrap_or_else(|reasons| {
-            let cause = if let ConsoleError::Unreachable(cause) = error { cause } else { reasons };
-            let next_step = "Check --endpoints, the certificates, the login, and that the members run. A member \
-                             of etcd that has just started serves no client until a majority runs.";
-            unknown("no_answer", "No member answers", cause, next_step)
-        }),
+        Err(error) => match survey::ask(connection, client).await {
+            Ok(surveyed) => surveyed,
+            Err(reasons) => {
+                let cause = if let ConsoleError::Unreachable(cause) = error { cause } else { reasons };
+                let next_step = "Check --endpoints, the certificates, the login, and that the members run. A member \
+                                 of etcd that has just started serves no client until a majority runs.";
+                return unknown("no_answer", "No member answers", cause, next_step);
+            }
+        },
+    };
+    if client.members().len() > 1 {
+        let mut answers = Box::pin(endpoints::ask_all(client, console)).await;
+        if overview.leader.is_none() {
+            // The first member may be cut off from a working majority.
+            let mut others = answers.iter_mut().filter_map(|answer| answer.overview.take());
+            overview = others.find(|other| other.leader.is_some()).unwrap_or(overview);
+        }
+        endpoints::judge(&answers, &mut overview.verdict);
     }
+    overview
 }

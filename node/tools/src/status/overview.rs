@@ -14,6 +14,11 @@ pub(super) struct Overview {
     pub members: Vec<Member>,
     #[serde(default)]
     pub quotas: Vec<QuotaRow>,
+    /// The ID of the cluster, if the console has answered.
+    #[serde(default, skip_serializing)]
+    pub cluster: Option<String>,
+    #[serde(default, skip_serializing)]
+    pub lineage: Option<String>,
 }
 
 /// The numbers are the exit codes, as for the checks of Nagios.
@@ -86,6 +91,12 @@ impl Verdict {
             members,
         };
         Self { level, title: title.into(), summary, findings: vec![finding], reminder: None }
+    }
+
+    /// Takes over a more important verdict, and keeps the own findings after its findings.
+    pub fn overrule(&mut self, mut other: Self) {
+        other.findings.append(&mut self.findings);
+        *self = Self { reminder: self.reminder.take(), ..other };
     }
 }
 

@@ -60,7 +60,14 @@ pub(super) async fn ask(connection: &Connection, client: &Client) -> Result<Over
     let alarms: BTreeSet<&str> =
         errors.map(|error| error.trim()).filter(|error| error.contains("alarm")).collect();
     let verdict = judge(&members, leader.is_some(), &Vec::from_iter(alarms));
-    Ok(Overview { verdict, leader: leader.map(|id| format!("{id:x}")), members, quotas: Vec::new() })
+    Ok(Overview {
+        verdict,
+        leader: leader.map(|id| format!("{id:x}")),
+        members,
+        quotas: Vec::new(),
+        cluster: None,
+        lineage: None,
+    })
 }
 
 /// Returns at least one answer, or the reasons of all endpoints.

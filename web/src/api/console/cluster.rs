@@ -106,6 +106,7 @@ async fn overview<B: Backend>(service: &Service<B>, call: &Call, is_root: bool) 
         "verdict": verdict,
         "feature_level": view.feature_levels().cluster(),
         "cluster": status.cluster.to_string(),
+        "lineage": view.lineage().id.map(|id| id.to_string()),
         "leader": leader.map(|(id, _)| HexId(id)),
         "revision": view.revision(),
         "compact_revision": view.compact_revision(),
