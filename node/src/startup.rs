@@ -10,6 +10,7 @@ mod force;
 mod getting_ready;
 mod inquiry;
 pub(crate) mod join;
+mod moved;
 pub mod outdated;
 pub mod own_backup;
 mod peers;

@@ -240,3 +240,58 @@ async fn a_cluster_on_old_disks_accepts_no_write_before_the_verdict_of_its_backu
     assert_eq!(writers.stop().await?.succeeded().count(), 0);
     Ok(())
 }
+
+/// Gives a stopped member a new address for its peers.
+fn relocate(member: &mut Member) -> Result<()> {
+    member.peer = free_address()?;
+    for flag in ["--listen-peer-urls", "--initial-advertise-peer-urls"] {
+        member.set(flag, &member.peer_url());
+    }
+    Ok(())
+}
+
+/// Runs the `member update` that the log of a member advises.
+async fn update_as_advised(member: &Member, endpoint: &str) -> Result<()> {
+    let log = member.wait_logged(&["quorate member update"]).await?;
+    let advice =
+        log.split("`quorate ").nth(1).and_then(|rest| rest.split('`').next()).context("no command")?;
+    let words = Vec::from_iter(["--endpoints", endpoint].into_iter().chain(advice.split(' ')));
+    eventually("the address is updated", async || programs::run_quorate(&words).map(Some)).await.map(drop)
+}
+
+#[tokio::test]
+async fn members_that_have_all_moved_serve_again_by_either_advice() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Quorate, 3, &FAST).await?;
+    write(&cluster, "kept").await?;
+    cluster.kill_all()?;
+    // One member has its old address.
+    cluster.members[1..].iter_mut().try_for_each(relocate)?;
+    cluster.members.iter_mut().try_for_each(Member::spawn)?;
+    for member in &cluster.members[1..] {
+        update_as_advised(member, &cluster.address).await?;
+    }
+    cluster.start_all().await?;
+    assert!(!cluster.members[0].log_text()?.contains("member update"));
+
+    cluster.kill_all()?;
+    cluster.members.iter_mut().try_for_each(relocate)?;
+    let recover = |flags: &[&str]| {
+        let mut command = Command::new(programs::quorate()?);
+        command.arg("recover").args(cluster.members.iter().map(|member| &member.data_dir));
+        programs::output(command.args(cluster.members[0].key_flag()).args(flags))
+    };
+    let refusal = recover(&[]).expect_err("a majority has its data").to_string();
+    assert_contains(&refusal, &["member update", "--initial-advertise-peer-urls"]);
+    let is_best = |member: &Member| refusal.contains(&format!("Best survivor: {}", member.name));
+    let best = cluster.members.iter().position(is_best).context("no survivor")?;
+    let url = cluster.members[best].peer_url();
+    let steps = recover(&["--yes", "--accept=majority-alive", "--initial-advertise-peer-urls", &url])?;
+    assert_contains(&steps, &["use their new addresses"]);
+    cluster.members[best].start().await?;
+    let other = (best + 1) % 3;
+    fs::remove_dir_all(&cluster.members[other].data_dir)?;
+    cluster.add(other, false).await?;
+    cluster.members[other].start().await?;
+    assert_eq!(read(&cluster.members[other].client).await?, "kept");
+    Ok(())
+}

@@ -4,7 +4,7 @@ use super::own_backup::{BackupMetrics, OwnBackup, Supervisor};
 use super::{
     Sockets, Tls, applicant, banner,
     getting_ready::GettingReady,
-    log_removed, outdated, peers,
+    log_removed, moved, outdated, peers,
     recover::RecoveredMember,
     service_manager::ServiceManager,
     settings,
@@ -94,6 +94,10 @@ pub(super) async fn serve(
     let graduates = config.auto_join && owner::applicant(directory.root())? == Some(own);
     let member = RunningMember::start(config, directory, recovered, tls, graduates)?;
     member.serve_peers(sockets.peers)?;
+    actix_rt::spawn(moved::warn(
+        member.config.explicit_peer_urls.clone(),
+        Arc::clone(&member.context.shared),
+    ));
     // Health checks are served before clients, so that operators can see why a starting member is not ready.
     member.serve_probes(sockets.probes)?;
     let mut signals = Signals::new(member.context.shared.removed.subscribe())?;

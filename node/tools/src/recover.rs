@@ -138,6 +138,16 @@ fn rejects(survey: &Survey, choice: &Choice, accepted: &[Reason]) -> bool {
     for objection in choice.objections.iter().filter(|objection| open.contains(&Reason::of(objection))) {
         report(format_args!("not safe: {}", survey.with_names(&objection.to_string())));
     }
+    if choice.objections.iter().any(|objection| matches!(objection, Objection::MajorityAlive(_)))
+        && open.contains(&Reason::MajorityAlive)
+    {
+        report(
+            "if the addresses of all members have changed, the members cannot find each other. Give one its old address \
+             again, start all, and run `quorate member update` at that member for each other one. If that is impossible, stop all members, and \
+             repeat this command with the data of all, with --accept majority-alive, and with the new peer URL of the \
+             best survivor in --initial-advertise-peer-urls",
+        );
+    }
     if !open.is_empty() {
         let reasons: Vec<String> = open.iter().map(|reason| reason.name()).collect();
         report(format_args!("nothing was changed; to continue anyway, add --accept {}", reasons.join(",")));

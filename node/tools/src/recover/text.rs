@@ -216,6 +216,12 @@ impl Survey {
                 if other.is_learner { " --learner" } else { "" }
             );
         }
+        let _ = writeln!(
+            text,
+            "These commands have the addresses from the data. If members have moved, use their new addresses instead, \
+             also in --endpoints. If {own_name} has moved, first run `quorate --endpoints CLIENT-URL member update {id} \
+             --peer-urls PEER-URL` with its new URLs, so that the others can reach it."
+        );
         text
     }
 

@@ -20,7 +20,8 @@ pub(super) fn no_leader(evidence: &Evidence<'_>) -> Option<Finding> {
         (
             format!("{}, and a leader needs {} of {voters} voters", silent(evidence, &down), voters / 2 + 1),
             "Start the missing members. If they run, ask one of them, and check the network between the peer \
-             URLs. If they are lost for good, see `quorate recover --help`.",
+             URLs. If all members have new addresses, give one its old address again, and run `quorate member update` \
+             there for each other one. If that is impossible, or the members are lost for good, see `quorate recover --help`.",
         )
     } else if evidence.leader().is_none() {
         (
