@@ -1,6 +1,7 @@
 //! `quorate migrate --check`: finds the etcd of this machine, and prints what would go wrong if
 //! Quorate started in its place. [`rehearsal`] has the checks. `quorate migrate --back` returns to etcd.
 
+mod client_rules;
 mod rehearsal;
 mod way_back;
 

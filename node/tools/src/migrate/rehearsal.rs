@@ -1,5 +1,6 @@
 //! Tries the steps of a start in the place of a running etcd, with the code of the real start. Changes nothing.
 
+use super::client_rules;
 use crate::{client::root_cause, offline::etcd_data};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::try_join_all;
@@ -97,6 +98,10 @@ impl Findings {
             return Vec::new();
         };
         self.notes.append(&mut converted.notes);
+        self.notes.extend(client_rules::notes(
+            &converted.state.cluster_version,
+            converted.state.auth().is_enabled(),
+        ));
         if !converted.state.alarms.is_empty() {
             self.problems.push(
                 "etcd has an alarm, which would also stop the writes to Quorate: see `quorate alarm list`, remove \
