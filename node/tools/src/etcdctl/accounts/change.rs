@@ -28,7 +28,7 @@ pub enum Change<'a> {
         name: &'a str,
         password: Option<&'a str>,
     },
-    ChangePassword {
+    SetPassword {
         name: &'a str,
         password: &'a str,
     },
@@ -72,7 +72,7 @@ impl Change<'_> {
                 )?;
                 add_user(client, name, password).await?;
             }
-            Self::ChangePassword { name, password } => {
+            Self::SetPassword { name, password } => {
                 let request = proto::AuthUserChangePasswordRequest {
                     name: name.into(),
                     password: password.into(),
@@ -129,7 +129,7 @@ impl fmt::Display for Change<'_> {
             Self::ReplaceUser { name, password } => {
                 write!(f, "delete user {}, and add it again {}", quoted(name), login(password))
             }
-            Self::ChangePassword { name, .. } => write!(f, "change the password of user {}", quoted(name)),
+            Self::SetPassword { name, .. } => write!(f, "change the password of user {}", quoted(name)),
             Self::GrantRole { user, role } => {
                 write!(f, "grant role {} to user {}", quoted(role), quoted(user))
             }

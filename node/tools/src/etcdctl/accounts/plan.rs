@@ -54,7 +54,7 @@ impl<'a> Plan<'a> {
         // These end the login or the rights of this command.
         let own = client.credentials().map(|login| login.name.as_str());
         changes.sort_by_key(|change| match change {
-            Change::ChangePassword { name, .. } if own == Some(*name) => 1,
+            Change::SetPassword { name, .. } if own == Some(*name) => 1,
             Change::RevokeRole { user, role } if role == ROOT && own.is_none_or(|own| own == *user) => 2,
             _ => 0,
         });
@@ -124,7 +124,7 @@ async fn for_user<'a>(
     let mut changes = match (login, password) {
         (None, _) => vec![Change::AddUser { name, password }],
         (Some(Login::Accepted), Some(_)) | (Some(Login::UserHasNoPassword), None) => Vec::new(),
-        (Some(Login::WrongPassword), Some(password)) => vec![Change::ChangePassword { name, password }],
+        (Some(Login::WrongPassword), Some(password)) => vec![Change::SetPassword { name, password }],
         (Some(login), _) => {
             // Without authentication, nothing shows whether the user has a password, and no client is logged in.
             if login != Login::AuthenticationIsOff {
