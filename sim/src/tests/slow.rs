@@ -68,11 +68,11 @@ fn load(name: &str) -> Schedule {
     Schedule::load(&path).expect("a saved schedule")
 }
 
-/// The seeds of the gate. A failure prints the command that replays it.
+/// The seeds of the gate, which begin at `QUORATE_SEED`. A failure prints the command that replays it.
 #[test]
 fn a_campaign_of_300_seeds_finds_no_violation() {
-    let (first, jobs) =
-        (seeds(0).start, std::thread::available_parallelism().expect("the number of processors"));
+    let first: u64 = std::env::var("QUORATE_SEED").map_or(1, |text| text.parse().expect("a number"));
+    let jobs = std::thread::available_parallelism().expect("the number of processors");
     let arguments = format!("sim --seeds {first}..{} --jobs {jobs}", first + 300);
     assert_eq!(campaign::execute(&Arguments::parse_from(arguments.split(' ')), None), Ok(CLEAN));
 }
