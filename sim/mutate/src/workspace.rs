@@ -109,7 +109,7 @@ impl Workspace {
 }
 
 /// Builds the simulator with the switches of all hand-written mutants, and returns its path. With the variable
-/// `MUTATE_FEW_SEEDS`, it builds much faster, and runs a third as fast.
+/// `MUTATE_FEW_SEEDS`, it makes a debug build that reuses the dependencies of `cargo test`.
 pub fn build_with_mutants(root: &Path) -> Result<PathBuf, String> {
     let files = with_mutants(root)?;
     if std::env::var_os("MUTATE_FEW_SEEDS").is_some() {
@@ -136,8 +136,8 @@ pub fn later_release(root: &Path) -> Result<BTreeMap<String, String>, String> {
     Ok(files)
 }
 
-/// Builds one program of a copy with these changed files, and returns its path. It optimises none of our packages, and
-/// reuses the dependencies that `cargo test` has compiled.
+/// Builds one program of a copy with these changed files, and returns its path. It reuses
+/// the dependencies that `cargo test` has compiled.
 fn build_quickly(
     root: &Path,
     name: &str,
